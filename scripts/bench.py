@@ -38,6 +38,7 @@ from scripts.benchmarks import (
     waking,
 )
 from scripts.benchmarks.figures import Figure, Incomplete
+from scripts.benchmarks.scale import rate
 from scripts.benchmarks.scale import run as scale
 from scripts.own_network import own_network
 
@@ -62,7 +63,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "pods_per_s_one_node": real_node.real_node,
     "exec_command_ms": real_node.real_node,
     "pod_overhead_mb": node.pod_overhead_mb,
-    "pods_per_s": pods.pods_per_s,
+    "pods_per_s": rate.pods_per_s,
     "scale": scale.scale,
     "schedule_per_s": placement.schedule_per_s,
     "scale_up_ms": autoscaling.scale_up_ms,

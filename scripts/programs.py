@@ -76,6 +76,7 @@ GO_PROGRAMS = {
     "pebble-2.10": (JUDGES / "pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
     "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
     "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
+    "kube-nodes": (ROOT / "scripts/benchmarks/kube_nodes", "."),
     "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),
 }
 # Programs of Kubernetes and its clients, each with its package on conda-forge. Their versions matter, so those
@@ -100,7 +101,7 @@ NAMES = [
     "gateway-api",
     "gateway-suite",
 ]
-_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
+_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "kube-nodes", "rest-load")
 _NOT_FOR_TESTS = (
     *_FOR_BENCHMARKS,
     "vm",

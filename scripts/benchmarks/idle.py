@@ -10,9 +10,10 @@ from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
 from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure
-from scripts.benchmarks.pods import cluster_of, simulated_agents, sleepers
+from scripts.benchmarks.pods import cluster_of, sleepers
 from scripts.benchmarks.processes import cpu_seconds, disk_bytes, resident_mb
 from scripts.benchmarks.rest_servers import PROTOBUF, Load, server_of
+from scripts.benchmarks.scale.agents import simulated_agents
 from scripts.services import output_in, service
 
 SETTLE_SECONDS = 10.0
@@ -96,7 +97,7 @@ async def agent_idle() -> list[Figure]:
 
 async def master_idle_mb() -> list[Figure]:
     """Memory of a master with 1,000 pods on ten simulated agents, after its REST API has been used."""
-    async with cluster_of(0) as (cluster, client), simulated_agents(cluster, 10):
+    async with cluster_of(0) as (cluster, client), simulated_agents(cluster.server, 10, cluster.data_dir):
         await client.create(sleepers("many", 1000))
         await follow(
             client,

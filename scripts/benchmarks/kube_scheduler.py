@@ -74,21 +74,13 @@ class KubeScheduler:
 
     @contextlib.asynccontextmanager
     async def _scheduler(self, port: int) -> AsyncIterator[asyncio.subprocess.Process]:
-        # The benchmark has just started the server, on loopback.
-        cluster = {"server": f"https://{self._server.address}", "insecure-skip-tls-verify": True}
-        kubeconfig = {
-            "current-context": "bench",
-            "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "bench"}}],
-            "clusters": [{"name": "bench", "cluster": cluster}],
-            "users": [{"name": "bench", "user": {"token": self._server.token}}],
-        }
         settings = {
             "apiVersion": "kubescheduler.config.k8s.io/v1",
             "kind": "KubeSchedulerConfiguration",
             "clientConnection": {"kubeconfig": "kubeconfig", **_REQUESTS},
             "leaderElection": {"leaderElect": False},
         }
-        (self._folder / "kubeconfig").write_text(json.dumps(kubeconfig))
+        (self._folder / "kubeconfig").write_text(self._server.kubeconfig())
         (self._folder / "settings").write_text(json.dumps(settings))
         with (self._folder / "log").open("wb") as log:
             process = await asyncio.create_subprocess_exec(

@@ -1,12 +1,10 @@
-"""How fast pods start and are replaced, on real agents and on 1,000 simulated ones."""
+"""How fast pods start and are replaced on real agents."""
 
 import asyncio
 import contextlib
-import sys
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from pathlib import Path
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import pod_network_obstacle
@@ -15,19 +13,14 @@ from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.network import POD_NETWORK
-from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import apps, core
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.pki.keys import new_key, public_key_of
 from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure, latency
-from scripts.benchmarks.processes import cpu_seconds
 
 STARTS = 100
 KILLS = 10
-SIMULATED_AGENTS = 1_000
-SIMULATED_PODS = 5_000
-STOP_SECONDS = 20.0
 
 
 @contextlib.asynccontextmanager
@@ -69,37 +62,6 @@ async def certified(client: Client) -> Credentials:
     key = new_key()
     made = (await client.create_user("certified", [SUPERUSERS], public_key=public_key_of(key))).certificate
     return Credentials(made.authorities, made.certificate, key)
-
-
-@contextlib.asynccontextmanager
-async def simulated_agents(cluster: LocalCluster, count: int) -> AsyncIterator[None]:
-    """Runs simulated agents of the cluster in another process."""
-    script = Path(__file__).parent / "simulated.py"
-    process = await asyncio.create_subprocess_exec(sys.executable, str(script), cluster.server, str(count))
-    ended = asyncio.ensure_future(process.wait())
-
-    def stop(_: object) -> None:
-        alive.reschedule(0)
-
-    try:
-        async with asyncio.timeout(None) as alive:
-            ended.add_done_callback(stop)
-            try:
-                yield
-            finally:
-                ended.remove_done_callback(stop)
-    except TimeoutError:
-        if ended.done():
-            raise RuntimeError("the process of the simulated agents has ended by itself") from None
-        raise
-    finally:
-        if process.returncode is None:
-            process.terminate()
-        try:
-            await asyncio.wait_for(asyncio.shield(ended), STOP_SECONDS)
-        except TimeoutError:
-            process.kill()
-            await ended
 
 
 def sleeper(name: str) -> core.Pod:
@@ -164,66 +126,6 @@ async def start_times(client: Client, count: int) -> list[float]:
     watcher.cancel()
     await asyncio.wait([watcher])
     return taken
-
-
-async def pods_per_s(*, insecure: bool = False) -> list[Figure]:
-    """Creates a ReplicaSet of 5,000 pods on 1,000 simulated agents and waits until all are Running."""
-    async with (
-        cluster_of(0, insecure=insecure) as (cluster, client),
-        simulated_agents(cluster, SIMULATED_AGENTS),
-    ):
-        await follow(
-            client,
-            NODE,
-            "",
-            lambda nodes: len(nodes) >= SIMULATED_AGENTS and all(map(is_ready, nodes.values())),
-            120,
-        )
-        assert cluster.master is not None
-        cpu = cpu_seconds(cluster.master.pid)
-        revision = (await client.list(POD, "default")).revision
-        began = time.perf_counter()
-        await client.create(sleepers("many", SIMULATED_PODS))
-        seen = await _seen_running(client, revision, SIMULATED_PODS, 300)
-        took = seen[-1] - began
-        cpu = cpu_seconds(cluster.master.pid) - cpu
-    echo = await anchors.grpc_echo_per_s()
-    notes: dict[str, float | int | str] = {
-        "pods": SIMULATED_PODS,
-        "agents": SIMULATED_AGENTS,
-        "seconds": round(took, 2),
-        "sustained": round(sustained(seen)),
-        "master_cpu_ms_per_pod": round(cpu / SIMULATED_PODS * 1000, 3),
-    }
-    return [
-        Figure("pods_per_s", SIMULATED_PODS / took, "pods/s", anchor="grpc_echo_per_s", anchor_value=echo,
-               notes=notes)
-    ]  # fmt: skip
-
-
-async def _seen_running(client: Client, revision: int, count: int, seconds: float) -> list[float]:
-    """When a watcher first saw each of `count` pods Running.
-
-    Raises: TimeoutError.
-    """
-    seen: dict[str, float] = {}
-    async with asyncio.timeout(seconds):
-        async for event in client.watch(POD, "default", revision=revision):
-            if event.obj is not None and event.obj.status.phase == "Running":
-                seen.setdefault(event.obj.metadata.uid, time.perf_counter())
-                if len(seen) == count:
-                    break
-    return list(seen.values())
-
-
-def sustained(times: Sequence[float]) -> float:
-    """The rate of a run without its first and last tenth.
-
-    Units: per second.
-    """
-    tenth = len(times) // 10
-    middle = times[tenth : len(times) - tenth]
-    return (len(middle) - 1) / (middle[-1] - middle[0]) if middle[-1] > middle[0] else 0.0
 
 
 async def agent_failover_ms() -> list[Figure]:

@@ -76,6 +76,19 @@ class Server:
         """The memory of all its processes."""
         return sum(map(resident_mb, self.pids))
 
+    def kubeconfig(self) -> str:
+        """A kubeconfig for Kubernetes' own programs."""
+        # The benchmark has just started the server, on loopback.
+        cluster = {"server": f"https://{self.address}", "insecure-skip-tls-verify": True}
+        return json.dumps(
+            {
+                "current-context": "bench",
+                "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "bench"}}],
+                "clusters": [{"name": "bench", "cluster": cluster}],
+                "users": [{"name": "bench", "user": {"token": self.token}}],
+            }
+        )
+
     async def run(self, load: Load) -> Took:
         """Sends the requests. Raises: RuntimeError if one fails."""
         fields = {name.replace("_", ""): getattr(load, name) for name in Load.__slots__}

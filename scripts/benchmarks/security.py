@@ -14,6 +14,9 @@ from orchestra.aio.rpc.services import stub
 from orchestra.pb import etcd_rpc_pb2 as rpc
 from scripts.benchmarks import pods, reach, store
 from scripts.benchmarks.figures import Figure
+from scripts.benchmarks.scale import rate
+
+_NODES = 200
 
 Measure = Callable[[], Awaitable[float]]
 
@@ -82,7 +85,7 @@ async def _puts(members: int) -> Figure:
 
 
 async def _pods_per_s(insecure: bool) -> float:
-    return (await pods.pods_per_s(insecure=insecure))[0].value
+    return (await rate.of_orchestra(_NODES, insecure=insecure)).pods_per_s
 
 
 async def security_cost() -> list[Figure]:

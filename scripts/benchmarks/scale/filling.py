@@ -3,10 +3,11 @@
 import asyncio
 import contextlib
 import json
+from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 
 from orchestra.aio.waiting import first_of
-from scripts.benchmarks.scale.api import Api
+from scripts.benchmarks.scale.api import Api, CallFailed
 from scripts.benchmarks.scale.progress import count_up
 from scripts.benchmarks.scale.workload import Application, Manifest
 
@@ -15,6 +16,7 @@ PROBES = "probes"
 # Like Kubernetes' load test, the benchmark paces itself. This many waiting pods keep a control plane busy.
 PODS_AHEAD = 10_000
 _CREATORS = 8
+_SAMPLE = 500
 _PAUSE_SECONDS = 0.05
 
 
@@ -66,7 +68,28 @@ async def nodes_take_pods(api: Api, count: int) -> None:
         ]
         return sum(found)
 
-    await count_up("nodes are ready", usable, count)
+    await count_up("nodes are ready", usable, count, costly=True)
+
+
+async def what_is_wrong(api: Api) -> str:
+    """Describes the nodes, pods and warnings of a cluster that does not advance."""
+
+    async def sample(path: str, fields: str) -> list[Manifest]:
+        return list(
+            json.loads(await api.call("GET", f"{path}?limit={_SAMPLE}&fieldSelector={fields}"))["items"]
+        )
+
+    try:
+        nodes = Counter([condition(node, "Ready").get("status") async for node in api.items("/api/v1/nodes")])
+        waiting = await sample("/api/v1/pods", "status.phase!=Running")
+        warnings = Counter(each["reason"] for each in await sample("/api/v1/events", "type=Warning"))
+    except CallFailed as error:
+        return f"the cluster does not say why: {error}"
+    pods = Counter(
+        f"{pod['status']['phase']} {'on a' if pod['spec'].get('nodeName') else 'without'} node"
+        for pod in waiting
+    )
+    return f"nodes by Ready: {dict(nodes)}; of up to {_SAMPLE} pods that do not run: {dict(pods)}; warnings: {dict(warnings)}"
 
 
 async def make_namespaces(api: Api, applications: Sequence[Application]) -> None:
@@ -123,4 +146,4 @@ async def endpoints_are_complete(api: Api, applications: Sequence[Application]) 
         return len(found)
 
     wanted = sum(each.replicas for each in applications if each.has_service)
-    await count_up("endpoints have an address of their own", addresses, wanted)
+    await count_up("endpoints have an address of their own", addresses, wanted, costly=True)

@@ -5,11 +5,13 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.scale import faults, filling, workload
 from scripts.benchmarks.scale.clusters import Cluster, OwnCluster
 from scripts.benchmarks.scale.latency import Latencies
+from scripts.benchmarks.scale.model import LAWS
 from scripts.benchmarks.scale.progress import count_up, say
 from scripts.benchmarks.scale.usage import NODES, Reading
 
@@ -33,6 +35,15 @@ class Results:
             say(f"FAILED {self.failures[-1]}")
 
 
+class Rate(NamedTuple):
+    """How fast a cluster was filled, the processor time for each pod, and the control plane's memory then."""
+
+    pods_per_s: float
+    cpu_us: float
+    nodes_cpu_us: float
+    mb: float
+
+
 class Phases:
     """Measures one cluster. side: "orchestra" or "kubernetes". seconds: see Settings."""
 
@@ -41,7 +52,7 @@ class Phases:
         self._applications = workload.applications(nodes)
         self._pods = nodes * workload.PODS_PER_NODE
         self._side, self._phase = side, "start"
-        # What the processes have used in each phase that has ended.
+        # What the processes have used in each phase that has succeeded.
         self.used: dict[str, Reading] = {}
 
     def _report(self, figure: Figure) -> None:
@@ -57,8 +68,11 @@ class Phases:
         before = await self._cluster.meter.read()
         try:
             yield
+        except Exception:
+            say(await filling.what_is_wrong(self._cluster.api))
+            raise
         finally:
-            self.used[phase] = reading = (await self._cluster.meter.read()).since(before)
+            reading = (await self._cluster.meter.read()).since(before)
             for name, used in reading.used.items():
                 notes: dict[str, float | int | str] = {
                     "group": name,
@@ -70,6 +84,19 @@ class Phases:
                     notes[f"turns_over_20_{clock}_ms"] = turns.over_20_ms
                     notes[f"longest_{clock}_ms"] = round(turns.longest_s * 1000)
                 self._report(Figure("cpu_s", used.cpu_s, "s", notes=notes))
+        self.used[phase] = reading
+
+    def for_model(self) -> dict[str, float]:
+        """The quantities of `model.LAWS` that the phases so far have measured."""
+        found = {}
+        for phase, reading in self.used.items():
+            cpu_s, mb = (
+                max(column) for column in zip(*(each[:2] for each in reading.control_plane), strict=True)
+            )
+            found[f"{phase}_cpu"] = cpu_s / reading.seconds * 100 if phase == "idle" else cpu_s
+            if phase in ("join", "fill"):
+                found["memory" if phase == "fill" else "memory_without_pods"] = mb
+        return {name: value for name, value in found.items() if name in LAWS}
 
     async def join(self, phase: str = "join") -> None:
         """Waits until all nodes take pods."""
@@ -84,8 +111,8 @@ class Phases:
         async with filling.ready_pods(self._cluster.api) as ready:
             await ready.reach(self._pods)
 
-    async def fill(self, *, timing_calls: bool = True) -> Figure:
-        """Creates the workload. Returns the rate from the first request until all pods are ready."""
+    async def fill(self, *, timing_calls: bool = True) -> Rate:
+        """Creates the workload. Its time counts from the first request until all pods are ready."""
         api = self._cluster.api
         await filling.make_namespaces(api, self._applications)
         latencies = Latencies(api, self._applications, self._nodes)
@@ -98,7 +125,7 @@ class Phases:
                         await filling.fill(api, self._applications, ready)
                     finally:
                         took = time.monotonic() - began
-                        self._report(rate := self._rate(ready.total, took))
+                        self._report(self._rate(ready.total, took))
             finally:
                 for figure in latencies.figures():
                     self._report(figure)
@@ -108,7 +135,7 @@ class Phases:
         spent = sum(each.cpu_s for each in used.control_plane) / self._pods * 1e6
         of_nodes = used.used[NODES].cpu_s / self._pods * 1e6
         self._report(Figure("cpu_per_pod_us", spent, "µs", anchor="simulated_nodes", anchor_value=of_nodes))
-        return rate
+        return Rate(self._pods / took, spent, of_nodes, sum(each.mb for each in used.control_plane))
 
     def _rate(self, ready: int, seconds: float) -> Figure:
         notes: dict[str, float | int | str] = {

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 STALL_SECONDS = 120.0
 _SAY_SECONDS = 10.0
 _LOOK_SECONDS = 0.1
+_COSTLY_LOOK_SECONDS = 1.0
 
 
 class Stalled(RuntimeError):
@@ -20,8 +21,10 @@ def say(text: str) -> None:
     print(time.strftime("%H:%M:%S"), text, file=sys.stderr, flush=True)
 
 
-async def count_up(what: str, count: Callable[[], Awaitable[int]], wanted: int) -> None:
-    """Waits until a count has reached `wanted`. Raises: Stalled."""
+async def count_up(
+    what: str, count: Callable[[], Awaitable[int]], wanted: int, *, costly: bool = False
+) -> None:
+    """Waits until a count has reached `wanted`. costly: counting loads the servers. Raises: Stalled."""
     best, advanced = -1, time.monotonic()
     said = advanced
     while (found := await count()) < wanted:
@@ -33,4 +36,4 @@ async def count_up(what: str, count: Callable[[], Awaitable[int]], wanted: int) 
         if now - said > _SAY_SECONDS:
             said = now
             say(f"{found} of {wanted} {what}")
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_COSTLY_LOOK_SECONDS if costly else _LOOK_SECONDS)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import resource
 import shutil
@@ -10,11 +11,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from scripts.benchmarks.figures import Figure, Incomplete
-from scripts.benchmarks.scale import clusters
+from scripts.benchmarks.scale import clusters, model
+from scripts.benchmarks.scale.kubernetes import kubernetes
 from scripts.benchmarks.scale.phases import Phases, Results
 from scripts.benchmarks.scale.progress import say
 from scripts.benchmarks.scale.settings import Settings, settings_of
 
+_WITHOUT_FAULTS = ("idle", "api")
 _NEED_A_MAJORITY = ("handover", "kill")
 
 
@@ -27,13 +30,42 @@ async def measure(settings: Settings) -> list[Figure]:
     """Runs all sizes, whatever fails. Raises: Incomplete."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    results = Results()
+    results, measured = Results(), _measured_before(settings)
     for nodes in settings.nodes:
         with results.noting_failure(f"Orchestra with {nodes} nodes"):
-            await _orchestra(settings, nodes, results)
+            await _orchestra(settings, nodes, results, measured.setdefault(nodes, {}))
+        if settings.keep is not None:
+            _measurements(settings).write_text(json.dumps(measured))
+        if nodes <= settings.kubernetes:
+            with results.noting_failure(f"Kubernetes with {nodes} nodes"):
+                await _kubernetes(settings, nodes, results)
+    results.figures += model.checked(measured)
     if results.failures:
         raise Incomplete("; ".join(results.failures), results.figures)
     return results.figures
+
+
+def _measurements(settings: Settings) -> Path:
+    assert settings.keep is not None
+    settings.keep.mkdir(parents=True, exist_ok=True)
+    return settings.keep / f"model-{settings.masters}-masters.json"
+
+
+def _measured_before(settings: Settings) -> dict[int, dict[str, float]]:
+    """The model's measurements from earlier runs, such as those of the filling that this run skips."""
+    if settings.keep is None or not (file := _measurements(settings)).exists():
+        return {}
+    say(f"the model takes what this run does not measure from {file}")
+    return {int(nodes): values for nodes, values in json.loads(file.read_text()).items()}
+
+
+async def _kubernetes(settings: Settings, nodes: int, results: Results) -> None:
+    async with kubernetes(nodes) as cluster:
+        phases = Phases(cluster, "kubernetes", nodes, settings.seconds, results)
+        await phases.join()
+        await phases.fill()
+        for name in (name for name in settings.phases if name in _WITHOUT_FAULTS):
+            await getattr(phases, name)()
 
 
 @contextlib.contextmanager
@@ -45,7 +77,7 @@ def _home(settings: Settings, nodes: int) -> Iterator[Path]:
         yield settings.keep / f"{nodes}-nodes-{settings.masters}-masters"
 
 
-async def _orchestra(settings: Settings, nodes: int, results: Results) -> None:
+async def _orchestra(settings: Settings, nodes: int, results: Results, measured: dict[str, float]) -> None:
     with _home(settings, nodes) as home:
         # A run works on a copy, because its faults change the cluster.
         kept, folder = home / "filled", home / "last-run"
@@ -69,3 +101,4 @@ async def _orchestra(settings: Settings, nodes: int, results: Results) -> None:
                     continue
                 with results.noting_failure(f"{name} with {nodes} nodes"):
                     await getattr(phases, name)()
+            measured |= phases.for_model()

@@ -1,0 +1,3 @@
+module orchestra/kube_nodes
+
+go 1.26
