@@ -84,7 +84,7 @@ async def move_pods(
     if not session.connected or not any(map(_is_movable, registry)):
         return False
     loop = asyncio.get_running_loop()
-    ends, master = loop.time() + seconds, session.registration.master
+    ends, sessions = loop.time() + seconds, session.registration.sessions
     session.outbox.announce_shutdown(seconds, critical_seconds)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
     if await registry.wait_until_gone(_is_movable, min(_MOVE_STARTS_S, seconds)):
@@ -92,7 +92,7 @@ async def move_pods(
     if (
         not _has_begun(registry)
         and session.has_other_masters
-        and (not session.connected or session.registration.master != master)
+        and (not session.connected or session.registration.sessions != sessions)
         and await registry.wait_until_gone(_is_movable, min(_NEW_LEADER_MOVE_STARTS_S, ends - loop.time()))
     ):
         return True

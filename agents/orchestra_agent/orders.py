@@ -153,6 +153,8 @@ class OrderHandler:
             match order.object.WhichOneof("object"):
                 case "restored":
                     self._bridge.begin(order.object.restored.age_ms / 1000)
+                case "keeps_pods" if self._initial is not None:
+                    self._initial.pods.update(self._registry.uids())
                 case "service":
                     routes = True
                     self._service(order.object.service, order.removed)

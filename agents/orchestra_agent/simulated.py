@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.aio.waiting import first_of
@@ -113,7 +114,7 @@ class SimulatedAgent:
 
     @contextlib.asynccontextmanager
     async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
-        async with open_channel(master, session=True, tls=self.tls) as channel:
+        async with open_channel(master, keepalive=AGENT_KEEPALIVE, tls=self.tls) as channel:
             await channel.connected()
             self.connections += 1
             yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
@@ -163,6 +164,8 @@ class SimulatedAgent:
             match ordered.WhichOneof("object"):
                 case "pod":
                     self._pod(ordered.pod, order.removed, has_token=bool(order.token))
+                case "keeps_pods" if self._listed is not None:
+                    self._listed.update(self.pods.manifests)
                 case "node_network" if ordered.node_network.name == self.name:
                     self._own_network(ordered.node_network)
         self._bookmark.end(orders)

@@ -106,6 +106,7 @@ class ControlPlane:
             service_use=self.controllers.service_use,
             loads=self.controllers.context.loads,
             space=self.scheduler.space,
+            large_nodes=settings.large_nodes,
         )
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
         # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.

@@ -66,10 +66,19 @@ class Master:
         self.address = f"127.0.0.1:{await self.server.start('127.0.0.1:0')}"
 
     def lead(self, masters: list["Master"]) -> None:
+        self._serve(self._new_hub(masters))
+
+    async def lead_with_full_caches(self, masters: list["Master"]) -> None:
+        hub = self._new_hub(masters)
+        hub.follow()
+        await hub.informers.wait_synced()
+        self._serve(hub)
+
+    def _new_hub(self, masters: list["Master"]) -> AgentHub:
         informers, self.liveness = Informers(self.objects), Liveness()
         recorder = EventRecorder(self.objects, "agent")
         self._tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
-        hub = AgentHub(
+        return AgentHub(
             self.objects,
             informers,
             self.liveness,
@@ -77,6 +86,8 @@ class Master:
             master=self.name,
             masters=lambda: [master.address for master in masters],
         )
+
+    def _serve(self, hub: AgentHub) -> None:
         self.server.serve_agents(hub)
         self.contest.set(Leader(self.name, self.address))
 
@@ -152,7 +163,7 @@ def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("held_for_long")
 async def test_an_agent_waits_during_an_election_and_is_accepted_after_it() -> None:
     async with masters() as (one, two, three), agent_of(two.address):
-        await until(lambda: two.server._agents._waiting, lambda found: found == 1)
+        await until(lambda: len(two.server._agents._watch.waiting), lambda found: found == 1)
         two.lead([one, two, three])
         await connected(two)
 

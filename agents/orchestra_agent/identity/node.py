@@ -12,6 +12,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
 from orchestra.aio.rpc.http2.certificates import client_context
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import is_loopback
@@ -111,7 +112,7 @@ class NodeIdentity:
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
                 "master, and start the agent with --join and a new string"
             )
-        async with open_channel(master, session=True, tls=self.tls) as channel:
+        async with open_channel(master, keepalive=AGENT_KEEPALIVE, tls=self.tls) as channel:
             try:
                 await channel.connected()
             except ConnectionRefusedError as error:

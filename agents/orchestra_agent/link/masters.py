@@ -3,6 +3,9 @@
 Only the leading master accepts agents; the others name it. After a lost session the same master is dialled
 once more at once, because its process may only have restarted, then the others. If it still leads, one of
 these relays the session.
+
+In a large cluster every master holds connections. The agent chooses one at random, and stays as long as it
+works.
 """
 
 import random
@@ -10,8 +13,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.racing import STAGGER_SECONDS
 from orchestra.aio.rpc.channel import check_address
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
 from orchestra.base.errors import UsageError
+from orchestra.pb import agent_v1_pb2 as wire
 
 # Back-off while no master answers.
 _NO_ANSWER_MS_MIN: Final = 50
@@ -24,6 +30,8 @@ _HOPS_MAX: Final = 3
 # With several masters, one that works has answered by then.
 _CONNECT_S: Final = 3.0
 _KNOWN_MAX: Final = 32
+# Streams in a row that may fail on a held connection. With the back-off they take some seconds.
+_STAYS_MAX: Final = 7
 
 
 class Masters:
@@ -35,6 +43,12 @@ class Masters:
 
     def __init__(self, own: Sequence[str], rng: random.Random) -> None:
         self.lost = ""
+        self._rng = rng
+        # Whether the cluster is large, and the keep-alive for its size, as a leader has said last.
+        self.is_large, self.keepalive = False, AGENT_KEEPALIVE
+        # Whether the agent has neither had a session nor chosen a master.
+        self.may_choose = True
+        self._stays = 0
         self._known = list(dict.fromkeys(own))
         self._own = len(self._known)
         self._at = 0
@@ -71,6 +85,29 @@ class Masters:
         """Whether to ask for a relay to the lost master, if that still leads."""
         return bool(self.lost) and (self.lost in self.missed or not self._may_be_slow)
 
+    def follow_pace(self, pace: wire.Pace) -> None:
+        """Takes the settings of a large cluster, or with an empty message those of a small one."""
+        self.is_large, self.keepalive = pace.ping_interval_ms > 0 < pace.ping_timeout_ms, AGENT_KEEPALIVE
+        if self.is_large:
+            self.keepalive = AGENT_KEEPALIVE._replace(
+                interval_ms=pace.ping_interval_ms, timeout_ms=pace.ping_timeout_ms
+            )
+
+    def choose(self, addresses: Sequence[str], current: str) -> str:
+        """Chooses the master of a large cluster that is to hold the connection, and returns its address."""
+        self.welcomed(addresses)
+        self.may_choose, self._next = False, self._rng.choice(self.announced or [current])
+        return self._next
+
+    def stays(self, address: str, *, synced: bool) -> int | None:
+        """A stream has ended on a held connection. Returns the milliseconds to wait, or None to leave it."""
+        self._stays = 0 if synced else self._stays + 1
+        if self._stays > _STAYS_MAX:
+            self._stays, self._next = 0, ""
+            return None
+        self._next = address
+        return 0 if synced else self._no_answer.next_ms()
+
     def leave(self, address: str, other: str) -> None:
         """The session moves from one master to another, which has answered."""
         self.lost, self._may_be_slow = self._relayed_to or address, False
@@ -91,11 +128,22 @@ class Masters:
             return ()
         at = self._at % len(self._known)
         others = [other for other in (*self._known[at:], *self._known[:at]) if other != address]
+        if self.is_large:
+            # So the agents of a lost master spread over the others.
+            self._rng.shuffle(others)
         return sorted(others, key=self.missed.__contains__)
 
     def connect_seconds(self) -> float | None:
         """The timeout of connecting to any master; None if there is only one."""
-        return _CONNECT_S if self.are_several else None
+        return _CONNECT_S + 2 * self._patience_seconds() if self.are_several else None
+
+    def stagger_seconds(self) -> float:
+        """How long a master has to answer before another one is dialled as well."""
+        return STAGGER_SECONDS + self._patience_seconds()
+
+    def _patience_seconds(self) -> float:
+        """How long a handshake may wait behind those of other agents. It is 0 in a small cluster."""
+        return max(self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms, 0) / 1000
 
     def reached(self, address: str) -> None:
         """This address was the first to answer."""
@@ -117,14 +165,14 @@ class Masters:
 
     def accepted(self, address: str, relayed_to: str) -> None:
         """A session has begun at an address. relayed_to: the leader, if that master only relays it."""
-        self._relayed_to = relayed_to
+        self._relayed_to, self._next, self.may_choose = relayed_to, "", False
         self.missed.discard(address)
         if relayed_to:
             self.missed.add(relayed_to)
 
     def synced(self) -> None:
         """The session has received its initial list, and counts as a success."""
-        self._failures = 0
+        self._failures = self._stays = 0
         self._no_answer.reset()
         self._election.reset()
 
@@ -147,6 +195,9 @@ class Masters:
 
     def refused(self, retry_after_ms: int) -> int:
         """A master refuses this agent, or has no leader. Returns the milliseconds to wait."""
+        if self.is_large:
+            # A master that has held the agent in vain may be cut off from the others.
+            self._next = ""
         return max(self._election.next_ms(), retry_after_ms if retry_after_ms > _ELECTION_MS_MAX else 0)
 
     def unreached(self) -> int:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
 
 from orchestra.pb import agent_v1_pb2 as wire
@@ -38,11 +38,45 @@ class Outbox:
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         self._wakes: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
+        # Counts the pods' reports. A receipt holds while this is the id that it was asked with.
+        self.reports = 1
+        self._receipt = b""
 
     def report(self, report: wire.PodReport) -> None:
         """Queues a pod's status, in place of an older unsent one."""
         self._pods[report.uid] = report
+        self.reports += 1
+        self._receipt = b""
         self._changed.set()
+
+    def receipt_id(self) -> int:
+        """The id with which a heartbeat asks for a receipt for all reports so far; 0 while one is unsent."""
+        return 0 if self._pods else self.reports
+
+    def take_receipt(self, receipt: wire.Receipt) -> None:
+        """Keeps a receipt, unless a pod was reported after the heartbeat that has asked for it."""
+        if receipt.id == self.reports:
+            self._receipt = receipt.digest
+
+    def show_receipt(self, register: wire.Register) -> list[wire.PodReport]:
+        """Puts the receipt, if there is one, in place of the reports that it covers, and returns these."""
+        if not self._receipt:
+            return []
+        register.receipt, register.pod_count = self._receipt, len(register.pods)
+        covered: list[wire.PodReport] = []
+        others: list[wire.PodReport] = []
+        for report in register.pods:
+            (others if report.finished or report.HasField("manifest") else covered).append(report)
+        register.ClearField("pods")
+        register.pods.extend(others)
+        return covered
+
+    def report_after_all(self, reports: Iterable[wire.PodReport]) -> None:
+        """Queues the reports that a refused receipt has covered, unless newer ones wait."""
+        self._receipt = b""
+        for report in reports:
+            if report.uid not in self._pods:
+                self.report(report)
 
     def report_volume(self, report: wire.VolumeReport) -> None:
         """Queues what was done about a volume, in place of an older unsent report."""

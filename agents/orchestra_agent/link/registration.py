@@ -34,6 +34,8 @@ class Registration:
         # The addresses of all masters, as that one has sent them.
         self.masters: tuple[str, ...] = ()
         self.supports_attend = False
+        # How many sessions masters have accepted. A held agent keeps its `master` when the leader changes.
+        self.sessions = 0
         self.taken = self.displaced = False
         self.lease_ns = self._refused_ns = 0
         self.lease_until_ns = 0
@@ -56,6 +58,7 @@ class Registration:
     def welcomed(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
         """A master has accepted the agent."""
         self.master, self.supports_attend = master, supports_attend
+        self.sessions += 1
         self.taken = self.displaced = False
         self.lease_ns = lease_ms * NS_PER_MS
         self.notify()

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from orchestra.aio.racing import STAGGER_SECONDS, first_to_work
 from orchestra.aio.rpc.channel import open_channel
-from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
+from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
@@ -43,11 +45,33 @@ Doubted: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 @dataclass(slots=True)
 class Way:
-    """A connection to a master. `closing` ends it, and the calls that were added to that."""
+    """A connection to a master. `closing` ends it, and its `calls`."""
 
     address: str
     stub: "AgentsAsyncStub"
     closing: contextlib.AsyncExitStack = field(repr=False)
+    calls: list[Call] = field(default_factory=list)
+    keepalive: Keepalive = AGENT_KEEPALIVE
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the connection takes another call."""
+        return channel_of(self.stub).is_connected
+
+    def keep_alive(self, keepalive: Keepalive) -> None:
+        """Sets the connection's keep-alive."""
+        if keepalive != self.keepalive:
+            self.keepalive = keepalive
+            channel_of(self.stub).keep_alive(keepalive)
+
+    def end_calls(self) -> None:
+        """Ends the calls, and leaves the connection open."""
+        while self.calls:
+            self.calls.pop().cancel()
+
+    def moved(self) -> "Way":
+        """Another Way with this connection. Closing this one then leaves it open."""
+        return replace(self, closing=self.closing.pop_all())
 
     async def close(self) -> None:
         """Closes the connection. Safe to call twice."""
@@ -74,8 +98,9 @@ class Ways:
         self._doubted = doubted
         self._has_streams = has_streams
         self._failed = failed
-        # The connection that the next session is to take.
+        # The connection that the next session is to take: a new one, or that of the last session.
         self._better: Way | None = None
+        self._kept: Way | None = None
         self._parked: set[asyncio.Task[None]] = set()
         self._settled = asyncio.Event()
         self._is_asked = asyncio.Event()
@@ -89,18 +114,21 @@ class Ways:
     async def _first(self, addresses: Sequence[str]) -> Way:
         async with asyncio.timeout(self._masters.connect_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
-            return (await first_to_work(attempts, BROKEN, Way.close))[1]
+            stagger_s = self._masters.stagger_seconds()
+            return (await first_to_work(attempts, BROKEN, Way.close, stagger_seconds=stagger_s))[1]
 
     async def _open(self, master: str) -> Way:
         closing = contextlib.AsyncExitStack()
         try:
-            return Way(master, await closing.enter_async_context(self._dial(master)), closing)
+            way = Way(master, await closing.enter_async_context(self._dial(master)), closing)
         except BROKEN as error:
             self._failed(master, error)
             raise
+        closing.callback(way.end_calls)
+        return way
 
     async def leave_if_silent(self, way: Way) -> None:
-        """Returns when the master has fallen silent and another one answers. `take_better` has that one."""
+        """Returns when the master has fallen silent and another one answers. `take_next` has that one."""
         while self._doubted is not None:
             # The agent may learn of other masters later.
             if not (others := self._masters.others(way.address)):
@@ -118,7 +146,7 @@ class Ways:
                     async with asyncio.timeout(_LOOK_SECONDS):
                         await self._doubted(way.stub)
                     log.warning("the master is silent: turning to another one", master=way.address)
-                    await self._choose(replace(found, closing=found.closing.pop_all()))
+                    await self._choose(found.moved())
                     return
         await asyncio.Event().wait()
 
@@ -167,16 +195,34 @@ class Ways:
         if before is not None:
             await before.close()
 
-    def take_better(self, old: Way) -> Way | None:
-        """The connection for the next session, if one was found. Then `old` stays open until `settled`."""
+    @property
+    def has_better(self) -> bool:
+        """Whether a new connection was found for the next session."""
+        return self._better is not None
+
+    def keep(self, way: Way) -> None:
+        """Keeps the connection of a session that has ended for the next one."""
+        way.end_calls()
+        self._kept = way.moved()
+
+    async def take_next(self, *, keeps: bool) -> Way | None:
+        """The connection for the next session, if there is one. keeps: it may be that of the last session."""
+        if (kept := self._kept) is not None:
+            self._kept = None
+            if keeps and kept.is_open:
+                return kept
+            await kept.close()
         better, self._better = self._better, None
-        if better is not None:
-            self._masters.leave(old.address, better.address)
+        return better
+
+    def leave_for_better(self, old: Way) -> None:
+        """If a new connection was found for the next session, `old` stays open until `settled`."""
+        if self._better is not None:
+            self._masters.leave(old.address, self._better.address)
             self._settled.clear()
             task = asyncio.get_running_loop().create_task(self._park(old.closing.pop_all()), name="parked")
             self._parked.add(task)
             task.add_done_callback(self._parked.discard)
-        return better
 
     async def _park(self, closing: contextlib.AsyncExitStack) -> None:
         async with closing:
@@ -191,13 +237,13 @@ class Ways:
     async def aclose(self) -> None:
         """Closes all connections but that of the session."""
         self.settled()
-        if self._better is not None:
-            await self._better.close()
+        for way in filter(None, (self._better, self._kept)):
+            await way.close()
         await asyncio.gather(*self._parked)
 
 
 @contextlib.asynccontextmanager
 async def _dial(master: str) -> AsyncIterator["AgentsAsyncStub"]:
-    async with open_channel(master, session=True) as channel:
+    async with open_channel(master, keepalive=AGENT_KEEPALIVE) as channel:
         await channel.connected()
         yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])

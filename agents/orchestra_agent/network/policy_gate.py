@@ -62,7 +62,8 @@ class PolicyGate:
 
     async def handle(self, orders: wire.Orders) -> None:
         """Carries out the orders about policies, and takes pods' new labels in the same step."""
-        found = [each for each in orders.orders if each.object.WhichOneof("object") in ("policy", "pod")]
+        kinds = ("policy", "pod", "keeps_pods")
+        found = [each for each in orders.orders if each.object.WhichOneof("object") in kinds]
         is_whole = self._listed is not None
         if self._listed is not None:
             self._listed += found
@@ -74,7 +75,8 @@ class PolicyGate:
         pods = {each.object.pod.metadata.uid: each for each in found if each.object.HasField("pod")}
         if enforcer is not None:
             unknown = {uid for uid, order in pods.items() if order.removed and uid in self._pods}
-            unknown |= self._pods.keys() - pods.keys() if is_whole else set()
+            if is_whole and not any(each.object.keeps_pods for each in found):
+                unknown |= self._pods.keys() - pods.keys()
             enforcer.roster.pin(uid for uid in unknown if not is_static(self._pods[uid][0]))
             if pieces or is_whole:
                 enforcer.apply(pieces, is_whole=is_whole)

@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn, Protocol, Self
 from orchestra.aio.http2.grpc.metadata import COMPRESSED as COMPRESSED
 from orchestra.aio.http2.grpc.status import Code as Code
 from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import OrchestraError
 
 # Keys are lower case. Values of keys that end in "-bin" are bytes, all others text.
@@ -69,16 +70,18 @@ class Origin:
     """The connection on which calls arrive.
 
     socket: None if the engine does not show it. authority: as DER, the trusted certificate that the caller's
-    leads to. state: for the server's Guard, to remember the caller by.
+    leads to. state: for the server's Guard, to remember the caller by. keepalive: a handler may set it, to
+    replace the server's own for this connection. The engine grpcio ignores that.
     """
 
-    __slots__ = ("__weakref__", "authority", "has_tls", "socket", "state")
+    __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "socket", "state")
 
     def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
         self.socket = socket
         self.has_tls = has_tls
         self.authority = authority
         self.state: Any = None
+        self.keepalive: Keepalive | None = None
 
 
 class Context(Protocol):
@@ -219,10 +222,14 @@ class Channel(Protocol):
         ...
 
     async def doubted(self) -> None:
-        """Pings the server, and returns once it is silent for DOUBT_MS; at once while it still is.
+        """Pings the server, and returns once it is silent for `Keepalive.doubt_ms`; at once if it still is.
 
         The connection stays open. With an engine that cannot ping, it never returns.
         """
+        ...
+
+    def keep_alive(self, keepalive: Keepalive) -> None:
+        """Changes the keep-alive, also that of an open connection. An engine that cannot do so ignores it."""
         ...
 
     @property
@@ -285,6 +292,11 @@ class Guard(Protocol):
 
 class Server(Protocol):
     """An engine's server."""
+
+    @property
+    def accepted(self) -> int:
+        """The number of connections that it has accepted; 0 with an engine that does not tell."""
+        ...
 
     async def start(self, listen: str) -> int:
         """Listens on HOST:PORT (port 0: a free one) or unix:PATH; returns the port. Raises: OSError."""

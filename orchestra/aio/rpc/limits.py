@@ -35,20 +35,34 @@ class Keepalive(NamedTuple):
     """HTTP/2 keep-alive: a ping after `interval_ms` of silence; the connection is closed if no answer comes
     within `timeout_ms`.
 
-    without_calls: also ping while no call is open.
+    without_calls: also ping while no call is open. connect_ms: how long a client waits for a new connection.
     """
 
     interval_ms: int
     timeout_ms: int
     without_calls: bool
+    connect_ms: int = CONNECT_MS_MAX
+
+    @property
+    def sign_ms(self) -> int:
+        """How often an agent that knows several masters asks for a sign of life."""
+        return self.interval_ms * 9 // 10
+
+    @property
+    def doubt_ms(self) -> int:
+        """How long it waits for the sign before it looks for another way.
+
+        So it can be back over that way before the keep-alive has ended its session.
+        """
+        return max(self.timeout_ms - 1200, self.timeout_ms * 2 // 5)
 
 
 # Agent sessions, on both ends: finds a machine that has died or was cut off within 3 s.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# An agent that knows several masters asks for a sign of life this often, and looks for another way if it
-# hears nothing for that long. So it can be back over that way before the keep-alive has ended its session.
-SIGN_INTERVAL_MS: Final = 900
-DOUBT_MS: Final = 800
+# An agent's end. Its handshake may wait in line behind those of a thousand others.
+AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=HANDSHAKE_MS_MAX)
+# The sessions of the largest clusters, and the connections on which masters relay them: within 10 s.
+PATIENT_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # Between masters. Raft's own timeouts decide what a silent peer means.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
 # Other clients: pings only while a call (a watch, a log) is open. The timeout is long, because with one

@@ -8,6 +8,9 @@ from typing import Final
 LOST_MASTER: Final = "orchestra-lost"
 # Sent with an agent's Session call: if that master still leads, the agent wants its session relayed to it.
 WANTS_RELAY: Final = "orchestra-wants-relay"
+# Sent with an agent's Session call in a large cluster: a master that follows is to hold the connection and
+# relay the session. That master sends it on to the leader.
+HELD: Final = "orchestra-held"
 # Sent with a call by a client that knows other masters: one that cannot serve it now says so at once.
 HAS_OTHERS: Final = ("orchestra-has-others", "true")
 # Sent with a call that a master forwards to the leader: the forwarding master. It is not forwarded again.

@@ -153,6 +153,11 @@ class RpcServer:
         return len(self._calls.streams)
 
     @property
+    def accepted(self) -> int:
+        """The number of connections that have been accepted."""
+        return self._server.accepted if self._server is not None else 0
+
+    @property
     def handled(self) -> Mapping[tuple[str, str, str], int]:
         """The number of calls that have ended, by service, method and status code."""
         return self._calls.handled

@@ -1,24 +1,30 @@
 """The Agents service: serves agents while this master leads, and refers them to the leader otherwise.
 
-The calls of an agent that does not reach the leader are relayed to it, in the agent's name.
+In a large cluster it holds their connections instead, and relays their calls to the leader in their names. It
+does the same for an agent that does not reach the leader.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, Self
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
+from orchestra.aio.batches import in_batches
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.rpc.metadata import FORWARDED_BY, LOST_MASTER, RELAY, WANTS_RELAY
+from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE
+from orchestra.aio.rpc.metadata import FORWARDED_BY, HELD, LOST_MASTER, RELAY, WANTS_RELAY
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import encoded
+from orchestra.aio.slices import give_way
 from orchestra.api.grpc.agent_relay import AgentRelay
+from orchestra.api.grpc.leader_watch import Changed as Changed
+from orchestra.api.grpc.leader_watch import LeaderWatch
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.agents.sessions import SESSIONS_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
@@ -26,18 +32,19 @@ log = get_logger("agents")
 
 # How long an agent that connects during an election is kept waiting for the new leader.
 HOLD_SECONDS: Final = 1.0
+# The same for an agent whose connection this master holds. After that it tries another master.
+HELD_SECONDS: Final = 8.0
 RETRY_MS: Final = 100
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
-
-Changed = Callable[[], Awaitable[None]]
 
 
 class AgentsService:
     """Lives as long as the master's process; open() and close() follow its leadership.
 
     name: this master's. leader: the current leader. leader_changed: waits until that changes; without it,
-    only this master's own election is waited for.
-    Bound: SESSIONS_MAX agents wait for a leader, HOLD_SECONDS each.
+    only this master's own election is waited for. always_holds: it redirects no agent, whatever the size of
+    the cluster and the version of the agent.
+    Bound: SESSIONS_MAX agents wait for a leader, HELD_SECONDS each.
     """
 
     def __init__(
@@ -46,78 +53,85 @@ class AgentsService:
         leader: Callable[[], Leader | None],
         leader_changed: Changed | None = None,
         forwarding: Forwarding | None = None,
+        *,
+        always_holds: bool = False,
     ) -> None:
         self._forwarding = forwarding or Forwarding(name, leader)
         self._sessions = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        self._leader_changed = leader_changed
+        self._always_holds = always_holds
+        self._watch = LeaderWatch(leader_changed, self._end_outdated)
         self._hub: AgentHub | None = None
         self._calls: set[asyncio.Task[Any]] = set()
-        self._waiting = 0
-        # Set, and replaced, whenever the leader may have changed.
-        self._changed = asyncio.Event()
-        self._watching: asyncio.Task[None] | None = None
 
     @property
     def hub(self) -> AgentHub | None:
         """The hub while this master leads, else None."""
         return self._hub
 
+    @property
+    def relayed(self) -> int:
+        """The number of sessions that this master relays to the leader."""
+        return len(self._sessions)
+
     def open(self, hub: AgentHub) -> None:
         """This master leads: starts the hub and serves agents with it."""
         self.close()
         hub.start()
         self._hub = hub
-        self._notify()
+        self._watch.notify()
 
     def close(self) -> None:
         """This master does not lead: ends all agents' calls. Safe to call twice."""
         hub, self._hub = self._hub, None
         if hub is not None:
             hub.stop()
-        for task in tuple(self._calls):
-            end_call(task)
-        if self._watching is not None:
-            self._watching.cancel()
-            self._watching = None
-        self._notify()
+        in_batches(self._calls, end_call)
+        self._watch.notify()
 
     def stop(self) -> None:
         """This master stops: as close(), and the sessions that it relays are about to break."""
         self._sessions.is_stopping = True
         self.close()
 
-    async def Session(
-        self, requests: AsyncIterator[agent.AgentMessage], context: Context
-    ) -> AsyncGenerator[Any, None]:
-        lost = _metadata(context, LOST_MASTER)
-        if await self._is_to_relay(lost, context):
+    @encoded
+    async def Session(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[Any, None]:
+        metadata = {key: str(value) for key, value in context.invocation_metadata()}
+        lost, relay = metadata.get(LOST_MASTER, ""), metadata.get(FORWARDED_BY, "")
+        if HELD in metadata:
+            # The agent may wait in line. For its own connection, the Welcome then sets the keep-alive.
+            context.origin().keepalive = PATIENT_KEEPALIVE
+        is_held = HELD in metadata or self._always_holds
+        if not is_held and (other := await self._leader_to_relay_to(lost, context)):
             log.info("relaying an agent that does not reach the leader", leader=lost)
-            async with aclosing(self._sessions.session(lost, requests, context)) as relayed:
-                async for message in relayed:
-                    yield message
+            with self._watch:
+                await self._sessions.session(other, requests, context, is_held=False)
             return
-        leader = self._hub or await self._find_leader(lost)
+        leader = self._hub or await self._find_leader(context, "" if is_held else lost, is_held, relay)
         if isinstance(leader, AgentHub):
             with TrackedCall(self._calls):
-                async with aclosing(
-                    leader.Session(requests, context, _metadata(context, FORWARDED_BY))
-                ) as messages:
+                async with aclosing(leader.Session(_Decoded(requests), context, relay)) as messages:
                     async for message in messages:
                         yield message
-        elif leader is not None:
-            why = f'this master does not lead: "{leader.name}" does'
-            yield _refused(why, leader.address, retry_ms=0)
-        else:
+        elif leader is None:
             yield _refused("no master leads now: dial again", "", retry_ms=RETRY_MS)
+        elif not is_held:
+            yield _refused(f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0)
+        elif relay and not self._always_holds:
+            # A redirect would take the agent away from the master that holds it.
+            raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
+        else:
+            with self._watch:
+                await self._sessions.session(leader, requests, context, is_held=True)
 
-    async def _is_to_relay(self, lost: str, context: Context) -> bool:
-        """Whether the master that an agent has lost still leads, and this one reaches it."""
+    async def _leader_to_relay_to(self, lost: str, context: Context) -> Leader | None:
+        """The master that an agent has lost, if it still leads and this one reaches it."""
         leader = self._other_leader()
         if leader is None or leader.address != lost or not _metadata(context, WANTS_RELAY):
-            return False
-        return await self._forwarding.reaches_leader(context) and self._other_leader() == leader
+            return None
+        is_reached = await self._forwarding.reaches_leader(context)
+        return leader if is_reached and self._other_leader() == leader else None
 
     async def _forward(self, method: str, request: Message, context: Context) -> bytes:
         return await self._forwarding.unary(f"{_SERVICE}/{method}", request.SerializeToString(), context)
@@ -176,61 +190,61 @@ class AgentsService:
                 async for message in inputs:
                     yield message
 
-    async def _find_leader(self, lost: str) -> AgentHub | Leader | None:
-        """This master's hub, or another leader, as soon as there is one; None after HOLD_SECONDS.
+    async def _find_leader(
+        self, context: Context, lost: str, is_held: bool, relay: str
+    ) -> AgentHub | Leader | None:
+        """This master's hub, or another leader, as soon as there is one; None if the wait is in vain.
 
         lost: the address of the master that the agent has just lost. It is returned only after HOLD_SECONDS,
-        if no other master has been elected.
+        if no other master has been elected. For an agent that it holds, this master has to reach the leader.
         """
-        if self._waiting >= SESSIONS_MAX:
+        if self._watch.is_full:
             return None
-        self._waiting += 1
         try:
-            async with asyncio.timeout(HOLD_SECONDS):
-                while True:
-                    changed = self._changed
-                    if self._hub is not None:
-                        return self._hub
-                    other = self._other_leader()
-                    if other is not None and other.address != lost:
-                        return other
-                    if self._watch_leader():
-                        # Look again: the leader may have changed before the watch began.
-                        await asyncio.sleep(0)
-                        continue
-                    await changed.wait()
+            with self._watch:
+                async with asyncio.timeout(HELD_SECONDS if is_held else HOLD_SECONDS):
+                    while True:
+                        await give_way()
+                        if self._hub is not None:
+                            return self._hub
+                        other = self._other_leader()
+                        is_found = other is not None and other.address != lost
+                        if is_found and is_held and not relay:
+                            is_found = await self._sessions.reaches_leader(context)
+                            if self._hub is not None or self._other_leader() != other:
+                                continue
+                        if is_found:
+                            return other
+                        await self._watch.changed()
         except TimeoutError:
-            return self._hub or self._other_leader()
-        finally:
-            self._waiting -= 1
+            return self._hub or (None if is_held else self._other_leader())
 
     def _other_leader(self) -> Leader | None:
         leader = self._leader()
         return None if leader is None or leader.name == self._name or not leader.address else leader
 
-    def _watch_leader(self) -> bool:
-        """Starts watching for another leader. Whether it was not watching already."""
-        if self._leader_changed is None or self._watching is not None:
-            return False
-        self._watching = asyncio.ensure_future(self._watch(self._leader_changed))
-        return True
+    def _end_outdated(self) -> None:
+        # While no leader is known, it may be this master that is behind.
+        if (leader := self._leader()) is not None:
+            self._sessions.leader_is(leader)
 
-    async def _watch(self, leader_changed: Changed) -> None:
-        """Runs while agents wait."""
+
+class _Decoded:
+    """The messages of a session that this master serves itself. Raises: BadRequest."""
+
+    __slots__ = ("_requests",)
+
+    def __init__(self, requests: AsyncIterator[bytes]) -> None:
+        self._requests = aiter(requests)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> agent.AgentMessage:
         try:
-            while self._waiting:
-                await leader_changed()
-                self._notify()
-        except Exception as error:  # noqa: BLE001 - agents that wait are refused after HOLD_SECONDS
-            # _watching stays set, so that the watch is not restarted only to fail again.
-            log.warning("cannot watch for a new leader", why=error)
-        else:
-            self._watching = None
-
-    def _notify(self) -> None:
-        """Wakes the agents that wait for a leader."""
-        self._changed.set()
-        self._changed = asyncio.Event()
+            return agent.AgentMessage.FromString(await anext(self._requests))
+        except DecodeError:
+            raise BadRequest("a message of the session is no AgentMessage") from None
 
 
 def _metadata(context: Context, key: str) -> str:

@@ -18,9 +18,9 @@ from orchestra.store.objects import ObjectStore
 
 
 async def master_metrics(
-    objects: ObjectStore, server: RpcServer, info: MasterInfo, hub: AgentHub | None
+    objects: ObjectStore, server: RpcServer, info: MasterInfo, hub: AgentHub | None, relayed: int = 0
 ) -> Metrics:
-    """One scrape. hub: None when this master does not lead."""
+    """One scrape. hub: None when this master does not lead. relayed: sessions that it passes on."""
     figures = Metrics()
     for (service, method, code), count in sorted(server.handled.items()):
         figures.counter(
@@ -28,6 +28,9 @@ async def master_metrics(
             grpc_service=service, grpc_method=method, grpc_code=code,
         )  # fmt: skip
     figures.gauge("orchestra_streams", "Streaming calls that are open.", server.streams)
+    accepted = "Connections that the API port has accepted."
+    figures.counter("orchestra_connections_accepted_total", accepted, server.accepted)
+    figures.gauge("orchestra_agents_held", "Agents' sessions that this master relays to the leader.", relayed)
     leads = int(hub is not None)
     figures.gauge("etcd_server_is_leader", "Whether this master leads.", leads)
     figures.gauge("orchestra_store_revision", "The store's newest revision here.", objects.store.revision)

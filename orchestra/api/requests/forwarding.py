@@ -1,15 +1,16 @@
 """Forwards calls that only the leading master can answer, as encoded messages."""
 
 import asyncio
+import copy
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from typing import Final, NoReturn
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
-from orchestra.aio.rpc.limits import UNARY_SECONDS_DEFAULT
+from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, UNARY_SECONDS_DEFAULT, Keepalive
 from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
-from orchestra.aio.rpc.services import stub
+from orchestra.aio.rpc.services import path_of
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.errors import Unavailable
 from orchestra.pb import agent_v1_pb2 as agent
@@ -19,6 +20,7 @@ from orchestra.store.kv.election import Leader
 RETRY_MS: Final = 100
 # A leader that works has accepted a connection by then.
 REACH_SECONDS: Final = 1.0
+_SESSION: Final = path_of(agent.DESCRIPTOR.services_by_name["Agents"].methods_by_name["Session"])
 
 
 class Forwarding:
@@ -38,6 +40,15 @@ class Forwarding:
         # How many calls each channel carries; one to an earlier leader closes with its last call.
         self._calls: dict[Channel, int] = {}
         self._closed = False
+        self._keepalive = SESSION_KEEPALIVE
+        self._siblings: list[Forwarding] = []
+
+    def sibling(self, keepalive: Keepalive) -> "Forwarding":
+        """Another Forwarding, with a connection of its own. It closes with this one."""
+        made = copy.copy(self)
+        made._channel, made._calls, made._siblings, made._keepalive = None, {}, [], keepalive
+        self._siblings.append(made)
+        return made
 
     async def unary(self, method: str, request: bytes, context: Context | None) -> bytes:
         """Forwards a unary call; returns the encoded response.
@@ -102,10 +113,10 @@ class Forwarding:
         return True
 
     @asynccontextmanager
-    async def session(self, context: Context) -> AsyncIterator[Call]:
-        """A Session call at the leader, in the name of the calling agent. Raises: as unary()."""
+    async def session(self, context: Context, metadata: Metadata = ()) -> AsyncIterator[Call]:
+        """A Session call at the leader, in the calling agent's name and encoded. Raises: as unary()."""
         channel = await self._acquire(context)
-        call = stub(channel, agent.DESCRIPTOR.services_by_name["Agents"]).Session(metadata=self._metadata())
+        call = channel.stream_stream(_SESSION)(metadata=(*self._metadata(), *metadata))
         try:
             yield call
         except CallError as error:
@@ -134,8 +145,8 @@ class Forwarding:
         channels = {*self._calls, *((self._channel,) if self._channel is not None else ())}
         self._channel, self._address = None, ""
         self._calls.clear()
-        for channel in channels:
-            await channel.close()
+        for each in (*channels, *self._siblings):
+            await each.close()
 
     def _metadata(self) -> Metadata:
         """The leader checks the caller's rights again, and audits the call under its name."""
@@ -158,7 +169,8 @@ class Forwarding:
         tls = self._tls(leader.address)
         if self._channel is None or (leader.address, tls) != (self._address, self._channel_tls):
             before, self._channel_tls = self._channel, tls
-            self._address, self._channel = leader.address, open_channel(leader.address, session=True, tls=tls)
+            self._address = leader.address
+            self._channel = open_channel(leader.address, keepalive=self._keepalive, tls=tls)
             if before is not None and before not in self._calls:
                 await before.close()
         channel = self._channel

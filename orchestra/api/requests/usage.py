@@ -11,7 +11,7 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.objects import selectors
 from orchestra.api.requests.pod_streams import session_of
 from orchestra.base.errors import Unavailable
-from orchestra.control.agents.hub import HEARTBEAT_INTERVAL_MS, AgentHub
+from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE, POD, ApiObject, Kind
 from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.objects.pods.resources import amounts_of
@@ -107,7 +107,7 @@ def _node_usage(hub: AgentHub, node: core.Node) -> metrics.NodeUsage:
     usage = metrics.NodeUsage(
         name=node.metadata.name,
         labels=node.metadata.labels,
-        window_ms=HEARTBEAT_INTERVAL_MS,
+        window_ms=hub.heartbeat_ms,
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )

@@ -117,14 +117,19 @@ class Feed:
             await informer.wait_revision(revision)
         await self.policies.settled()
 
-    def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the orders that a newly connected agent needs, and other agents do not."""
+    def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
+        """Returns the orders that a newly connected agent needs, and other agents do not.
+
+        With `keeps_pods`, the agent has its pods, and needs only what they refer to.
+        """
         snapshot = self.network.snapshot(node) | self._volumes.snapshot(node)
         pods = self.pods.by_index(BY_NODE, node)
         # Before the pods, which could not start without them.
         for config in self._referenced(pods).values():
             snapshot[_key(config)] = order(config)
         session = self._sessions.get(node)
+        if keeps_pods:
+            return snapshot
         if session is not None and self._rounds.table.unsealed:
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for pod in map(for_agent, filter(None, map(self.policies.released, pods))):

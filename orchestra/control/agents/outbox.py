@@ -99,6 +99,11 @@ class Outbox:
         """Whether close() was called; the call may still be ending."""
         return self._closed
 
+    @property
+    def has_orders(self) -> bool:
+        """Whether an order for this agent alone is still queued."""
+        return bool(self._orders or self._ahead)
+
     def begin(self, snapshot: Mapping[Hashable, bytes], *, may_resume: bool = True) -> None:
         """Queues the node's own part of the initial snapshot. Orders pushed before are newer and win.
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -76,6 +76,13 @@ class PodReportWriter:
         self._begun = asyncio.Event()
         # Uids of pods that have stopped, as the agent reported, and are still in the API.
         self._finished: set[str] = set()
+        # Is called when reports are queued, so that run() need not run before.
+        self.on_work: Callable[[], None] | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every report taken so far is written."""
+        return self._idle.is_set()
 
     def take(self, reports: Iterable[agent.PodReport]) -> None:
         """Queues reports; a newer one replaces an older one of the same pod."""
@@ -86,6 +93,8 @@ class PodReportWriter:
                 log.warning("too many pod reports, one dropped", node=self._node, pod=report.name)
         self._idle.clear()
         self._wake.set()
+        if self.on_work is not None:
+            self.on_work()
 
     def pod_stopping(self, pod: ApiObject) -> None:
         """A pod got its deletionTimestamp. If it has already stopped by itself, it is removed here."""

@@ -20,7 +20,7 @@ from orchestra.control.controllers.contract import Key, key_of
 from orchestra.objects.kinds import NAMESPACE, NETWORK_POLICY, NODE, POD, ApiObject
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.store.informer import BY_NODE, Informers
 
 if TYPE_CHECKING:
     from orchestra.objects.traffic.ends import End
@@ -99,6 +99,11 @@ class PolicyFeed:
     def released(self, pod: core.Pod) -> core.Pod | None:
         """Returns the newest state of a pod that its node may see, or None if the node may not see it yet."""
         return self._held.get(pod.metadata.uid, pod)
+
+    def holds_pod_of(self, node: str) -> bool:
+        """Returns whether a pod of a node is held back."""
+        pods = self._pods.by_index(BY_NODE, node) if self._held else ()
+        return any(pod.metadata.uid in self._held for pod in pods)
 
     def pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> bool:
         """Takes note of a pod's change. Returns whether the pod is held back, to be released later."""

@@ -31,14 +31,15 @@ class Reach:
         async with self._trying:
             able = [session for session in self._sessions if session.synced and len(session.masters) > 1]
             asked = [] if is_shared else self._rng.sample(able, min(len(able), NODES_MAX))
-            for session in asked:
-                session.has_tried_masters.clear()
+            answers = [asyncio.Event() for _ in asked]
+            for session, answer in zip(asked, answers, strict=True):
+                session.has_tried_masters = answer
                 welcome = agent.Welcome(masters=session.masters, try_masters=True)
                 session.outbox.send(agent.MasterMessage(welcome=welcome))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_ANSWER_SECONDS):
-                    for session in asked:
-                        await session.has_tried_masters.wait()
+                    for answer in answers:
+                        await answer.wait()
 
     def detours(self) -> Iterator[api.Detour]:
         """The nodes that do not reach a master."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, ApiObject
@@ -189,6 +190,15 @@ def refused_message(
     return agent.MasterMessage(refused=refused)
 
 
+def is_written(node: ApiObject | None, register: agent.Register) -> bool:
+    """Whether a Node already has all that its agent says, so that `write_node` would change nothing."""
+    if node is None:
+        return False
+    copy = core.Node()
+    copy.CopyFrom(node)
+    return not any(change(copy, register) for change in (update_node, update_node_status, _note_resources))
+
+
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
     """Creates or updates the agent's Node. Why the API refuses it, "" if it does not.
 
@@ -198,6 +208,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
 
     async def update(change: Callable[[ApiObject, agent.Register], bool], subresource: str = "") -> None:
         try:
+            await give_way()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:
             if not error.is_from_review:
@@ -210,7 +221,9 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
                 await update(update_node)
             except NotFound:
                 try:
-                    await objects.create(node_of(register))
+                    await give_way()
+                    if is_written(await objects.create(node_of(register)), register):
+                        return ""
                 except AlreadyExists:
                     await update(update_node)
             await update(update_node_status, "status")

@@ -6,8 +6,9 @@ traffic.
 """
 
 import asyncio
+import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from orchestra.base.log import get_logger
@@ -30,6 +31,10 @@ ATTEND_SECONDS: Final = 5.0
 # How long an agent that takes another way to the leader has, from the end of its session until the next is in
 # sync.
 RETURN_SECONDS: Final = 6.0
+# In a large cluster that time goes on while other such agents arrive, because they keep each other waiting.
+# It ends after this pause between two of them, and in any case after the maximum.
+LULL_SECONDS: Final = 3.0
+RETURN_SECONDS_MAX: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +46,8 @@ class _Broken:
     since_ns: int
     # Whether it is the spawner's call that broke.
     spawner: bool = False
+    # When the agent stops being expected back, by the loop's clock; 0 if it is not expected.
+    expected_until: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -59,11 +66,22 @@ class Vouching:
 
     def __init__(self, liveness: Liveness, grace_seconds: float = 0.0) -> None:
         self._liveness = liveness
-        self._seconds = min(max(VOUCH_SECONDS, grace_seconds * VOUCH_SHARE), VOUCH_SECONDS_MAX)
+        self._small_seconds = min(max(VOUCH_SECONDS, grace_seconds * VOUCH_SHARE), VOUCH_SECONDS_MAX)
         self._broken: dict[str, _Broken] = {}
         # The newest call of each node.
         self._calls: dict[str, _Call] = {}
         self._closed = False
+        # When an agent that was expected back has last arrived, by the loop's clock.
+        self._returned_at = -math.inf
+
+    @property
+    def _slack_seconds(self) -> float:
+        return self._liveness.slack_ns / NS_PER_SECOND
+
+    @property
+    def _seconds(self) -> float:
+        """How long a spawner has to call. In a large cluster its call passes busy masters."""
+        return self._small_seconds + self._slack_seconds * VOUCH_SHARE
 
     def broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
         """An agent's stream ended without a Goodbye. The agent counts as gone from now on."""
@@ -88,9 +106,18 @@ class Vouching:
 
     def _await_return(self, node: str, instance: str, since_ns: int, now_ns: int) -> None:
         self.settle(node)
-        seconds = RETURN_SECONDS - (now_ns - since_ns) / NS_PER_SECOND
-        timer = asyncio.get_running_loop().call_later(seconds, self._lost, node)
-        self._broken[node] = _Broken(timer, instance, since_ns)
+        loop = asyncio.get_running_loop()
+        since = loop.time() - (now_ns - since_ns) / NS_PER_SECOND
+        # The agent of a master that has lost its power needs the slack to notice, and to dial another.
+        timer = loop.call_at(since + RETURN_SECONDS + self._slack_seconds, self._lost, node)
+        self._broken[node] = _Broken(timer, instance, since_ns, expected_until=since + RETURN_SECONDS_MAX)
+
+    def returned(self, node: str) -> None:
+        """An agent's new session is in sync."""
+        broken = self._broken.get(node)
+        if broken is not None and broken.expected_until and self._slack_seconds:
+            self._returned_at = asyncio.get_running_loop().time()
+        self.settle(node)
 
     async def attend(
         self, request: agent.VouchRequest, seconds: int, monotonic_ns: Callable[[], int]
@@ -167,8 +194,10 @@ class Vouching:
             self.settle(node)
 
     def _lost(self, node: str) -> None:
-        broken = self._broken.pop(node)
-        if broken.spawner:
+        broken, loop = self._broken.pop(node), asyncio.get_running_loop()
+        if (until := min(self._returned_at + LULL_SECONDS, broken.expected_until)) > loop.time():
+            self._broken[node] = replace(broken, timer=loop.call_at(until, self._lost, node))
+        elif broken.spawner:
             self._liveness.restart_given_up(node, broken.instance, broken.since_ns)
         else:
             self._liveness.disconnected(node, None, broken.since_ns, broken.instance)

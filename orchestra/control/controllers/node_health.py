@@ -10,8 +10,10 @@ from orchestra.store.informer import Informer
 
 log = get_logger("controllers.node")
 
-# Agents that connect late extend the startup grace of the others up to this many times.
+# Agents that connect late extend the startup grace of the others up to this many times, and once more for
+# each further number of nodes.
 GRACE_EXTENSIONS_MAX = 5
+NODES_PER_EXTENSION = 250
 
 
 class NodeHealth:
@@ -114,8 +116,9 @@ class NodeHealth:
         if self._liveness.opened_ns is None:
             return now_ns + self._grace_ns
         since_ns = max(self._started_ns, self._liveness.opened_ns, self._added_ns.get(name, 0))
-        latest_ns = since_ns + GRACE_EXTENSIONS_MAX * self._grace_ns
-        return min(max(since_ns, self._liveness.arrived_ns), latest_ns) + self._grace_ns
+        extensions = GRACE_EXTENSIONS_MAX + len(self._nodes) // NODES_PER_EXTENSION
+        begins_ns = min(max(since_ns, self._liveness.arrived_ns), since_ns + extensions * self._grace_ns)
+        return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:
         """Updates the set of lost nodes, so that counting them needs no pass over all nodes."""

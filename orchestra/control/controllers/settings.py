@@ -16,6 +16,8 @@ class ControllerSettings:
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
+    # In a cluster with more nodes, all masters hold agents' connections, and signs of life become rarer.
+    large_nodes: int = 100
     # While most nodes are lost, one node is evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
     # While at least so many nodes are lost, their pods are replaced with as few writes as possible.

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
+from orchestra.aio.batches import BATCH
 from orchestra.aio.rpc.contract import Context, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
@@ -101,6 +102,8 @@ class Gate:
         self._rejections = Usage(CallerLimits(requests_per_second=_PROMPT_REJECTIONS))
         self._doubted = asyncio.Event()
         self._doubts_all = False
+        # The streams that were let in by checks which a change has overtaken.
+        self._overtaken: set[asyncio.Task[Any]] = set()
         self._refusals: set[tuple[str, str]] = set()
         self._refusals_since = 0.0
         keys.subscribe(self._doubt)
@@ -232,7 +235,7 @@ class Gate:
         """Adds to `streams`. epoch: in which its checks began; it must not miss a change since."""
         self.streams[task] = stream
         if epoch != self.epoch:
-            self._doubts_all = True
+            self._overtaken.add(task)
             self._doubted.set()
 
     def _doubt(self) -> None:
@@ -252,11 +255,18 @@ class Gate:
                 async with asyncio.timeout(_EXPIRY_SECONDS):
                     await self._doubted.wait()
             self._doubted.clear()
+            doubts_all, self._doubts_all = self._doubts_all, False
+            overtaken, self._overtaken = self._overtaken, set()
             tasks = [
-                task for task, stream in self.streams.items() if self._doubts_all or stream.rests_on_objects
+                task
+                for task, stream in self.streams.items()
+                if doubts_all or task in overtaken or stream.rests_on_objects
             ]
-            self._doubts_all = False
-            await asyncio.gather(*map(self._recheck, tasks))
+            async with asyncio.TaskGroup() as checks:
+                for number, task in enumerate(tasks, 1):
+                    checks.create_task(self._recheck(task))
+                    if not number % BATCH:
+                        await asyncio.sleep(0)
             await asyncio.sleep(_RECHECK_SECONDS)
 
     async def _recheck(self, task: "asyncio.Task[Any]") -> None:

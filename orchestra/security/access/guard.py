@@ -275,7 +275,7 @@ class _Visit(Caller):
         """Whether a change to a role or a pod, or the passing of time, can end this stream."""
         is_session = (
             self.user.node
-            and not self._known.rights
+            and (not self._known.rights or self.actor.is_superuser)
             and all(each.verb == CONNECT_AGENT.verb for each in self._rights or ())
         )
         return not (self._known.is_free or is_session)

@@ -146,7 +146,7 @@ async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
 
 
 async def test_a_burst_of_requests_is_served_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_connection, "TURN_SECONDS", 0)
+    monkeypatch.setattr("orchestra.aio.rpc.http2.link.TURN_SECONDS", 0)
     async with serving() as (_, port), connected(port) as stranger:
         sender = stranger.end.sender
         for _ in range(2000):

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from orchestra.aio.rpc.contract import EOF, Call, Context
+from orchestra.aio.rpc.contract import EOF, Call, CallError, Code, Context, Metadata, Origin
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import REACH_SECONDS, Forwarding
@@ -98,8 +98,15 @@ class Pipe(Generic[T]):
 class _Context:
     """The part of a call's context that the Agents service uses."""
 
-    def __init__(self, metadata: Any) -> None:
+    def __init__(self, metadata: Any, down: Pipe[bytes]) -> None:
         self._metadata = metadata
+        self._down = down
+
+    def origin(self) -> Origin:
+        return Origin()
+
+    async def write(self, message: wire.MasterMessage | bytes) -> None:
+        self._down.put(message if isinstance(message, bytes) else message.SerializeToString())
 
     def invocation_metadata(self) -> Any:
         return self._metadata or ()
@@ -115,13 +122,15 @@ class Link:
         self.agent = agent
         self.server = master.process
         self.metadata: Any = None
+        # Whether the caller is a master that relays.
+        self.is_encoded = False
         # Since when one end is paused.
         self.frozen_at: float | None = None
         self.over = self._is_hung_up = False
         self._network = network
         delay = network.delay_seconds
-        self.up: Pipe[wire.AgentMessage] = Pipe(self.server, network.timeline, lambda: delay(node))
-        self.down: Pipe[wire.MasterMessage] = Pipe(agent, network.timeline, lambda: delay(node))
+        self.up: Pipe[bytes] = Pipe(self.server, network.timeline, lambda: delay(node))
+        self.down: Pipe[bytes] = Pipe(agent, network.timeline, lambda: delay(node))
         self._gate = master.agents
         self._serving: asyncio.Task[None] | None = None
         self._doubt = asyncio.Event()
@@ -136,18 +145,19 @@ class Link:
     async def doubted(self) -> None:
         await self._doubt.wait()
 
-    async def write(self, message: wire.AgentMessage) -> None:
+    async def write(self, message: wire.AgentMessage | bytes) -> None:
         if self.down.ended is not None:
-            raise Broken("the stream is broken")
-        copy = wire.AgentMessage()
-        copy.CopyFrom(message)
-        self.up.put(copy)
+            raise CallError(Code.UNAVAILABLE, "the stream is broken")
+        self.up.put(message if isinstance(message, bytes) else message.SerializeToString())
 
     async def read(self) -> wire.MasterMessage | Any:
         try:
-            return await self.down.get()
+            message = await self.down.get()
         except HalfClosed:
             return EOF
+        except Broken as error:
+            raise CallError(Code.UNAVAILABLE, str(error)) from None
+        return message if self.is_encoded else wire.MasterMessage.FromString(message)
 
     async def done_writing(self) -> None:
         self.up.end(HalfClosed(), after_all=True)
@@ -206,14 +216,13 @@ class Link:
 
     async def _serve(self, gate: AgentsService) -> None:
         """Runs the service's generator, as gRPC does."""
-        answers = gate.Session(self._requests(), _Context(self.metadata))  # type: ignore[arg-type]
+        context: Any = _Context(self.metadata, self.down)
+        answers = gate.Session(self._requests(), context)
         error: Exception = HalfClosed()
         try:
             async with contextlib.aclosing(answers):
                 async for message in answers:
-                    if isinstance(message, bytes):
-                        message = wire.MasterMessage.FromString(message)
-                    self.down.put(message)
+                    await context.write(message)
         except ApiError as refused:
             error = Broken(str(refused))
         except asyncio.CancelledError:
@@ -222,7 +231,7 @@ class Link:
             self.down.end(error, after_all=True)
             self._network.forget(self)
 
-    async def _requests(self) -> AsyncIterator[wire.AgentMessage]:
+    async def _requests(self) -> AsyncIterator[bytes]:
         while True:
             try:
                 message = await self.up.get()
@@ -345,11 +354,12 @@ class WireForwarding(Forwarding):
         return True
 
     @contextlib.asynccontextmanager
-    async def session(self, context: Context) -> AsyncIterator[Call]:
+    async def session(self, context: Context, metadata: Metadata = ()) -> AsyncIterator[Call]:
         leader = self._leader()
         assert leader is not None
         try:
             async with self._network.dial(self._name, self._process, leader.address) as link:
-                yield link.Session(((FORWARDED_BY, self._name),))
-        except (Broken, OSError) as error:
+                link.is_encoded = True
+                yield link.Session(((FORWARDED_BY, self._name), *metadata))
+        except (CallError, OSError) as error:
             raise Unavailable(f"the leading master cannot be reached: {error}") from None

@@ -75,6 +75,9 @@ class GrpcioChannel:
     ) -> "Callable[..., GrpcioCall]":
         return partial(_begin, self._channel.stream_stream(path, request_serializer, response_deserializer))
 
+    def keep_alive(self, keepalive: Keepalive) -> None:
+        """grpcio takes the keep-alive only when it makes a channel."""
+
     async def doubted(self) -> None:
         await asyncio.Event().wait()
 

@@ -41,6 +41,11 @@ class GrpcioServer:
             maximum_concurrent_rpcs=calls_max,
         )
 
+    @property
+    def accepted(self) -> int:
+        """Always 0: grpcio does not show its connections."""
+        return 0
+
     async def start(self, listen: str) -> int:
         try:
             port = self._server.add_insecure_port(listen)

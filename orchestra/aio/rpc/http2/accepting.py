@@ -60,6 +60,7 @@ class Acceptor:
         # In the order of their arrival.
         self.arrivals: dict[Arrival, None] = {}
         self.is_closed = False
+        self.accepted = 0
         # When a cause was last logged, and how often it has occurred since.
         self._refusals: dict[str, tuple[float, int]] = {}
         if tls is not None:
@@ -82,6 +83,7 @@ class Acceptor:
 
     def accept(self) -> asyncio.Protocol:
         """The protocol of a connection that is being accepted."""
+        self.accepted += 1
         return Arrival(self)
 
     def shake_hands_soon(self, arrival: "Arrival", hello: bytes) -> None:

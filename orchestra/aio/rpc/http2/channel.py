@@ -18,7 +18,6 @@ from orchestra.aio.rpc.http2.link import Refusal
 from orchestra.aio.rpc.http2.sockets import dial
 from orchestra.aio.rpc.limits import (
     CLIENT_KEEPALIVE,
-    CONNECT_MS_MAX,
     RECONNECT_MS_MAX,
     RECONNECT_MS_MIN,
     REQUEST_BYTES_MAX,
@@ -157,7 +156,7 @@ class Http2Channel:
         transport: asyncio.Transport | None = None
         try:
             protocol = link if self._tls is None else self._with_tls(link, self._tls)
-            async with asyncio.timeout(CONNECT_MS_MAX / 1000):
+            async with asyncio.timeout(self._keepalive.connect_ms / 1000):
                 if self.target.startswith("unix:"):
                     path = self.target.removeprefix("unix:")
                     transport, _ = await loop.create_unix_connection(lambda: protocol, path)
@@ -193,6 +192,12 @@ class Http2Channel:
         """Returns once the server is silent although it was pinged, or the connection is lost."""
         if self._link is not None:
             await self._link.doubted()
+
+    def keep_alive(self, keepalive: Keepalive) -> None:
+        """Changes the keep-alive, also that of an open connection."""
+        self._keepalive = keepalive
+        if self._link is not None:
+            self._link.origin.keepalive = keepalive
 
     @property
     def is_connected(self) -> bool:

@@ -5,15 +5,16 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from orchestra.aio.batches import BATCH, in_batches
 from orchestra.aio.http2 import connection as http2
-from orchestra.aio.http2.connection import Event
+from orchestra.aio.http2.connection import Event, Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.link import Link, Refusal
-from orchestra.aio.rpc.http2.sockets import is_uploading
-from orchestra.aio.rpc.limits import DOUBT_MS, METADATA_BYTES_MAX, SIGN_INTERVAL_MS, Keepalive
+from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading
+from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
 
 _LIMITS: Final = Limits(
     header_list_bytes_max=METADATA_BYTES_MAX * 2, header_block_bytes_max=METADATA_BYTES_MAX * 2
@@ -47,22 +48,22 @@ class ClientConnection(Link):
             self.lost(why)
 
     async def doubted(self) -> None:
-        """Returns once a ping is unanswered and nothing else has come for DOUBT_MS, or the connection ends.
+        """Returns once a ping is unanswered and nothing else has come for a while, or the connection ends.
 
         It pings even while it hears the server: a way may carry in one direction only.
         """
         while self.transport is not None:
-            now = self.loop.time()
+            now, keepalive = self.loop.time(), self.keepalive
             if self._asked_at is None:
                 self._asked_at = now
                 self.http2.control.ping(_SIGN)
                 self.flush()
-                await asyncio.sleep(SIGN_INTERVAL_MS / 1000)
+                await asyncio.sleep(keepalive.sign_ms / 1000)
                 continue
-            left = max(self._asked_at, self._heard_at) + DOUBT_MS / 1000 - now
-            if left <= 0 and not is_uploading(self.transport):
+            left = max(self._asked_at, self._heard_at) + keepalive.doubt_ms / 1000 - now
+            if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
-            await asyncio.sleep(max(left, DOUBT_MS / 4000))
+            await asyncio.sleep(max(left, keepalive.doubt_ms / 4000))
 
     def leave(self) -> None:
         """Disconnects once no call is open."""
@@ -82,8 +83,13 @@ class ClientConnection(Link):
         queued += self._queued
         self._queued = queued
 
-    def data_received(self, data: bytes) -> None:
-        Link.data_received(self, data)
+    @property
+    def reads_in_turns(self) -> bool:
+        """Only a connection with many calls does: each message wakes another task there."""
+        return len(self.http2.streams) > BATCH
+
+    def receive(self, data: bytes) -> None:
+        Link.receive(self, data)
         if self._queued:
             # The server may have raised its limit.
             self._begin_queued()
@@ -125,9 +131,12 @@ class ClientConnection(Link):
         """Ends all calls of the connection."""
         if not self.ready.done():
             self.ready.set_exception(Refusal(why))
-        for stream in tuple(self.http2.streams.values()):
+
+        def end(stream: Stream) -> None:
             if stream.owner is not None:
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._written_to)
+
+        in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 
     def handle(self, event: Event) -> None:

@@ -1,14 +1,16 @@
 """The part of a connection that both ends share: bytes between a transport and the protocol."""
 
 import asyncio
+from collections import deque
 from contextvars import Context
+from time import perf_counter
 from typing import Final, cast
 
 from orchestra.aio.http2.connection import CLOSED, Connection, Event
 from orchestra.aio.http2.limits import Limits, Memory
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Origin
-from orchestra.aio.rpc.http2.sockets import is_acknowledged
+from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 
 # Output that is written at once instead of at the end of the event loop's turn.
@@ -20,6 +22,10 @@ _GRACE_SECONDS: Final = 0.05
 _STALL_SECONDS: Final = 1.0
 # How long the last output may wait for a peer that does not read.
 LINGER_SECONDS: Final = 5.0
+# One read can bring 20,000 messages. A connection works through it in slices, and lets the rest of the
+# process run after each turn.
+_SLICE_BYTES: Final = 4096
+TURN_SECONDS: Final = 0.002
 
 
 class Refusal(ConnectionError):
@@ -65,6 +71,18 @@ class Link(asyncio.Protocol):
         self._pinged_at: float | None = None
         self._overdue = False
         self._timer: asyncio.TimerHandle | None = None
+        # Data that waits for the connection's next turn, and where to go on in it. Bound: one read.
+        self._backlog: deque[tuple[bytes, int]] | None = None
+
+    @property
+    def keepalive(self) -> Keepalive:
+        """The keep-alive that is in force."""
+        return self.origin.keepalive or self._keepalive
+
+    @property
+    def reads_in_turns(self) -> bool:
+        """Whether a large read is handled over several turns of the loop."""
+        return True
 
     def handle(self, event: Event) -> None:
         """One event of the peer."""
@@ -85,6 +103,35 @@ class Link(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
+        if self._backlog is not None:
+            self._backlog.append((data, 0))
+        elif len(data) <= _SLICE_BYTES or not self.reads_in_turns:
+            self.receive(data)
+        else:
+            self._backlog = deque([(data, 0)])
+            self._take_turn(self._backlog, is_paused=False)
+
+    def _take_turn(self, backlog: deque[tuple[bytes, int]], is_paused: bool) -> None:
+        """Works on the backlog. The socket is not read while some of it is left."""
+        until = perf_counter() + TURN_SECONDS
+        while self.transport is not None:
+            data, at = backlog.popleft()
+            stop = at + self.http2.missing_bytes + _SLICE_BYTES
+            if stop < len(data):
+                backlog.appendleft((data, stop))
+            self.receive(data[at:stop])
+            if not backlog or perf_counter() >= until:
+                break
+        if self.transport is not None and backlog:
+            self.transport.pause_reading()
+            self.loop.call_soon(self._take_turn, backlog, True)
+            return
+        self._backlog = None
+        if self.transport is not None and is_paused:
+            self.transport.resume_reading()
+
+    def receive(self, data: bytes) -> None:
+        """Handles the peer's next bytes."""
         self._heard_at = now = self.loop.time()
         self._handle_all(self.http2.receive(data, now))
         if self.sender.out:
@@ -155,11 +202,12 @@ class Link(asyncio.Protocol):
             self._handle_all(self.http2.tick(now))
         if self.transport is None:
             return
-        interval, timeout = self._keepalive.interval_ms / 1000, self._keepalive.timeout_ms / 1000
+        keepalive = self.keepalive
+        interval, timeout = keepalive.interval_ms / 1000, keepalive.timeout_ms / 1000
         wait = interval - (now - self._heard_at)
         if self._pinged_at is not None and self._heard_at >= self._pinged_at:
             self._pinged_at = None
-        if wait > 0 or not (self._keepalive.without_calls or self.http2.streams):
+        if wait > 0 or not (keepalive.without_calls or self.http2.streams):
             self._pinged_at = None
             wait = max(wait, interval / 4)
         elif self._pinged_at is None:
@@ -172,7 +220,7 @@ class Link(asyncio.Protocol):
         elif self.http2.control.peer_may_stall and is_acknowledged(self.transport):
             self._pinged_at = None
             wait = interval
-        elif not self._overdue:
+        elif not self._overdue or has_unread(self.transport):
             self._overdue = True
             wait = _GRACE_SECONDS
         else:

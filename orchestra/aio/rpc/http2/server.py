@@ -76,6 +76,11 @@ class Http2Server:
         )
         self._servers: list[asyncio.Server] = []
 
+    @property
+    def accepted(self) -> int:
+        """The number of connections that it has accepted."""
+        return self._acceptor.accepted
+
     async def start(self, listen: str) -> int:
         """Listens on HOST:PORT (port 0: a free one) or unix:PATH; returns the port. Raises: OSError."""
         loop = asyncio.get_running_loop()

@@ -1,10 +1,8 @@
 """The server's end of a connection: it starts a call for each stream, and passes events on to it."""
 
 import asyncio
-from collections import deque
-from time import perf_counter
-from typing import Final
 
+from orchestra.aio.batches import in_batches
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2.connection import Event, Stream
 from orchestra.aio.http2.errors import StreamFailure
@@ -18,10 +16,10 @@ from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.http2.web_call import WebCall
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
 
-# One read can bring 20,000 requests. A connection works through it in slices, and lets the rest of the
-# process run after each turn.
-_SLICE_BYTES: Final = 4096
-TURN_SECONDS: Final = 0.002
+
+def _drop(stream: Stream) -> None:
+    if stream.owner is not None:
+        stream.owner.dropped()
 
 
 class ServerConnection(Link):
@@ -35,8 +33,6 @@ class ServerConnection(Link):
         self._seen = 0
         # The last stream whose request has begun.
         self._begun = 0
-        # Data that waits for the connection's next turn, and where to go on in it. Bound: one read.
-        self._backlog: deque[tuple[bytes, int]] = deque()
         self._pong: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -44,33 +40,6 @@ class ServerConnection(Link):
         super().connection_made(transport)
         if self.server.stopping:
             self.go_away()
-
-    def data_received(self, data: bytes) -> None:
-        if len(data) <= _SLICE_BYTES and not self._backlog:
-            Link.data_received(self, data)
-            return
-        self._backlog.append((data, 0))
-        if len(self._backlog) == 1:
-            self._take_turn(is_paused=False)
-
-    def _take_turn(self, is_paused: bool) -> None:
-        """Works on the backlog. The socket is not read while some of it is left."""
-        until = perf_counter() + TURN_SECONDS
-        while self.transport is not None:
-            data, at = self._backlog.popleft()
-            stop = at + self.http2.missing_bytes + _SLICE_BYTES
-            if stop < len(data):
-                self._backlog.appendleft((data, stop))
-            Link.data_received(self, data[at:stop])
-            if not self._backlog or perf_counter() >= until:
-                break
-        if self.transport is None:
-            self._backlog.clear()
-        elif self._backlog:
-            self.transport.pause_reading()
-            self.loop.call_soon(self._take_turn, True)
-        elif is_paused:
-            self.transport.resume_reading()
 
     def go_away(self) -> None:
         """Sends GOAWAY, and refuses new calls once the client has read it. Open calls continue."""
@@ -81,9 +50,7 @@ class ServerConnection(Link):
         """Cancels all calls of the connection."""
         self.server.connections.pop(self, None)
         self.server.drained(self)
-        for stream in tuple(self.http2.streams.values()):
-            if stream.owner is not None:
-                stream.owner.dropped()
+        in_batches(self.http2.streams.values(), _drop)
 
     def _check_alive(self) -> None:
         now = self.loop.time()

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc.limits import CONNECTIONS_MAX
+from orchestra.base.systems import IS_LINUX
 
 # An address that this machine does not have, such as localhost's ::1 where IPv6 is off.
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
@@ -47,6 +48,17 @@ def is_uploading(transport: asyncio.BaseTransport) -> bool:
         return False
     queued = fcntl.ioctl(transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
     return int.from_bytes(queued, sys.byteorder) > _UPLOAD_BYTES_MIN
+
+
+def has_unread(transport: asyncio.BaseTransport) -> bool:
+    """Whether the other end has sent something that this process has not read yet. Only Linux tells."""
+    connected = transport.get_extra_info("socket")
+    if not IS_LINUX or connected is None or transport.is_closing():
+        return False
+    import fcntl
+    import termios
+
+    return any(fcntl.ioctl(connected.fileno(), termios.FIONREAD, bytes(4)))
 
 
 async def dial(host: str, port: int) -> socket.socket:

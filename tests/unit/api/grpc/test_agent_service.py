@@ -16,8 +16,8 @@ class _Context:
         return ()
 
 
-async def _register() -> AsyncIterator[agent.AgentMessage]:
-    yield agent.AgentMessage(register=agent.Register(name="n1"))
+async def _register() -> AsyncIterator[bytes]:
+    yield agent.AgentMessage(register=agent.Register(name="n1")).SerializeToString()
 
 
 async def test_an_agent_is_refused_when_the_leader_cannot_be_watched(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,54 @@
+"""Renews agents' leases: answers their heartbeats with Heard once this master has confirmed that it leads."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from orchestra.aio.slices import sliced
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.control.agents.outbox import Outbox
+from orchestra.pb import agent_v1_pb2 as agent
+
+log = get_logger("agents")
+
+# The pause after a confirmation in a large cluster, in which the heartbeats for the next one gather.
+GATHER_SECONDS: Final = 0.1
+
+
+class Leases:
+    """One confirmation serves all heartbeats that came before it began. Bound: one for each session.
+
+    confirm: raises an ApiError unless this master leads.
+    """
+
+    def __init__(self, confirm: Callable[[], Awaitable[None]], is_large: Callable[[], bool]) -> None:
+        self._confirm = confirm
+        self._is_large = is_large
+        self._asked: dict[Outbox, int] = {}
+        self._task: asyncio.Task[None] | None = None
+
+    def renew(self, outbox: Outbox, asked_ns: int) -> None:
+        """Has a heartbeat answered. Without a confirmation it gets no answer, and the agent asks again."""
+        self._asked[outbox] = asked_ns
+        if self._task is None or self._task.done():
+            self._task = asyncio.get_running_loop().create_task(self._run(), name="leases")
+
+    def stop(self) -> None:
+        """Answers none of the heartbeats so far."""
+        self._asked.clear()
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        while self._asked:
+            asked, self._asked = self._asked, {}
+            try:
+                await self._confirm()
+            except ApiError as error:
+                log.info("cannot renew the leases of agents", agents=len(asked), why=error)
+            else:
+                async for outbox, asked_ns in sliced(asked.items()):
+                    outbox.send(agent.MasterMessage(heard=agent.Heard(asked_ns=asked_ns)))
+            if self._is_large():
+                await asyncio.sleep(GATHER_SECONDS)
