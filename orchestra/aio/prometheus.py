@@ -31,7 +31,8 @@ class Metrics:
     """The samples of one scrape, grouped by metric family as the format requires."""
 
     def __init__(self) -> None:
-        self._families: dict[str, list[str]] = {}
+        # The lines of each family: its help, its type, and then its samples.
+        self.families: dict[str, list[str]] = {}
 
     def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a gauge. The family's help text is that of its first sample."""
@@ -45,7 +46,7 @@ class Metrics:
         self, name: str, help_: str, bounds: Sequence[float], counts: Sequence[int], total: float
     ) -> None:
         """Adds a histogram. `counts` has each bucket's own count, and then the count above all bounds."""
-        self._families[name] = [
+        self.families[name] = [
             f"# HELP {name} {help_}",
             f"# TYPE {name} histogram",
             *(
@@ -57,15 +58,15 @@ class Metrics:
         ]
 
     def _add(self, kind: str, name: str, help_: str, value: float, labels: Mapping[str, str]) -> None:
-        lines = self._families.get(name)
+        lines = self.families.get(name)
         if lines is None:
-            lines = self._families[name] = [f"# HELP {name} {help_}", f"# TYPE {name} {kind}"]
+            lines = self.families[name] = [f"# HELP {name} {help_}", f"# TYPE {name} {kind}"]
         pairs = ",".join(f'{key}="{text.translate(_ESCAPES)}"' for key, text in labels.items())
         lines.append(f"{name}{{{pairs}}} {value}" if pairs else f"{name} {value}")
 
     def text(self) -> str:
         """Returns all samples in the text format."""
-        return "".join(f"{line}\n" for lines in self._families.values() for line in lines)
+        return "".join(f"{line}\n" for lines in self.families.values() for line in lines)
 
 
 def add_process_metrics(metrics: Metrics) -> None:

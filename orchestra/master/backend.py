@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupsService
+from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.security.access.gate import Gate
 from orchestra.store.events import Recorder
@@ -65,7 +65,7 @@ class StoreBackend(Protocol):
         """Starts background tasks, and makes this master a candidate. `api_address` is this master's own."""
         ...
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
 
         `items` reads the images and the volumes for scheduled backups.

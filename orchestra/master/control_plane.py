@@ -260,6 +260,8 @@ class LeaderRunner:
         self._supervisor: Supervisor | None = None
         # None while another master leads.
         self.control_plane: ControlPlane | None = None
+        # It is set once the caches of a plane have been filled.
+        self.warmed = asyncio.Event()
 
     def actors(self) -> Sequence[ActorStatus]:
         """The status of the control plane's actors; empty while another master leads."""
@@ -294,6 +296,8 @@ class LeaderRunner:
         try:
             async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
                 plane.warm(supervisor)
+                supervisor.start("warming", partial(self._note_warmth, plane))
+                supervisor.forget("warming")
                 await first_of(asyncio.wait((winning,)), plane.is_worn.wait())
                 if has_won := winning.done():
                     await self._run_term(plane, supervisor, winning.result())
@@ -301,6 +305,10 @@ class LeaderRunner:
             plane.stop()
         await plane.release()
         return has_won
+
+    async def _note_warmth(self, plane: ControlPlane) -> None:
+        await plane.informers.wait_synced()
+        self.warmed.set()
 
     async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         log.info("leading", master=self._name)

@@ -8,7 +8,7 @@ from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.etcd.server import EtcdServer
-from orchestra.api.grpc.backups import BackupsService
+from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
 from orchestra.base.log import get_logger
@@ -154,7 +154,7 @@ class EmbeddedBackend:
         await self._member.snapshots.replace_files(self.gate.records.touch)
         log.info("replaced the files that held Secrets in plain text")
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Watches the health of the other masters, and takes the scheduled backups."""
         supervisor.start("masters", lambda: self._health.run(recorder))
         if self._backups is not None:

@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupsService
+from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -87,7 +87,7 @@ class EtcdBackend:
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Compacts etcd's history, which etcd does not do by itself."""
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 

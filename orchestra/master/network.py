@@ -108,6 +108,12 @@ class MasterNetwork:
         informer.subscribe(self._changed)
         await informer.run()
 
+    def take(self, ranges: ClusterRanges) -> None:
+        """Takes the cluster's ranges, and puts the Service `kubernetes` into this master's certificate."""
+        if ranges != self.ranges:
+            self.ranges = ranges
+            self._keys.name_service(_service_hosts(ranges))
+
     async def _found(self) -> ApiObject:
         routes, own = machine_networks.routes(), machine_addresses()
         if not ip_problem(host := host_of(self._settings.api_address(0)).strip("[]")):
@@ -133,9 +139,8 @@ class MasterNetwork:
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None or new.metadata.name != KUBERNETES or (ranges := ranges_of(new)) == self.ranges:
             return
-        self.ranges = ranges
+        self.take(ranges)
         log.info("ranges", pods=joined(ranges.pods), services=joined(ranges.services), domain=ranges.domain)
-        self._keys.name_service(_service_hosts(ranges))
         own, blocks = new.metadata.uid[-12:], (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
         # Routes through a gateway may be those of agents, to the pods of other nodes.

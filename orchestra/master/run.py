@@ -36,9 +36,11 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import LeaderRunner
 from orchestra.master.maintenance import start_maintenance
 from orchestra.master.network import MasterNetwork
+from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.master.splitting import run_control_plane
 from orchestra.master.web import WebDoors
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
@@ -60,17 +62,13 @@ _ADDRESSES_MAX = 8
 
 async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
     """Runs a master until `stop` is set. Raises: OrchestraError, with a message for the operator."""
-    raise_open_files_limit()
-    share_one_heap()
-    slice_by_time()
+    tune_process()
     with Collector() as collector:
         backend = await _open_unless_stopped(live.value, stop)
         if backend is None:
             return
         if isinstance(store := backend.store, LocalStore):
             collector.records = lambda: len(store.machine) + len(store.machine.history)
-        # While a thread computes, the loop waits this long for the interpreter after each system call.
-        sys.setswitchinterval(0.0005)
         try:
             with (
                 TurnWatch() as turns,
@@ -79,6 +77,15 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
                 await serve(backend, live, stop, turns)
         finally:
             await backend.close()
+
+
+def tune_process() -> None:
+    """Sets what every process of a master needs of the kernel, the allocator and the interpreter."""
+    raise_open_files_limit()
+    share_one_heap()
+    slice_by_time()
+    # While a thread computes, the loop waits this long for the interpreter after each system call.
+    sys.setswitchinterval(0.0005)
 
 
 async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) -> StoreBackend | None:
@@ -112,21 +119,65 @@ async def serve(
 
     Raises: OrchestraError when the store fails.
     """
+    async with assemble(backend, live, turns) as parts:
+        settings, supervisor, network, server = live.value, parts.supervisor, parts.network, parts.server
+        planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
+        parts.ends_planned_stop = planned_stop.ends
+        parts.registry.start(supervisor)
+        await _wait_writable(parts.objects, backend.gate.keys, network)
+        supervisor.start("ranges", network.follow)
+        supervisor.start("definitions", parts.objects.defined.run)
+        port = parts.port = await server.start(settings.listen)
+        try:
+            await backend.start(supervisor, settings.api_address(port), parts.objects)
+            supervisor.start("planned-stop", planned_stop.watch, restart=False)
+            supervisor.forget("planned-stop")
+            supervisor.start("control-plane", partial(run_control_plane, parts))
+            log.info("serving", master=settings.name, listen=settings.listen, port=port)
+            async with _metrics(settings.metrics_listen, server):
+                notify.ready("serving")
+                await first_of(stop.wait(), backend.failed(), network.settle_later())
+                if stop.is_set():
+                    planned_stop.note()
+                await backend.transfer_leadership()
+        finally:
+            # A control plane in another process must not see agents leave because this server stops.
+            await parts.stop_others()
+            parts.web.stop()
+            await server.stop(STOP_GRACE_SECONDS)
+
+
+@contextlib.asynccontextmanager
+async def assemble(
+    backend: StoreBackend,
+    live: Live[MasterSettings],
+    turns: TurnWatch | None,
+    *,
+    started_seconds: int = 0,
+    is_first: bool = True,
+) -> AsyncIterator[MasterParts]:
+    """Puts the parts of a master's process together. Of them, only access control runs in the block.
+
+    `is_first` is false in a process that the master's first one has started, at `started_seconds`.
+    """
     clock, settings = SystemClock(), live.value
     # The control plane has a supervisor of its own.
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
-        objects, secrets = await start_access(backend, settings, supervisor, clock)
+        parts = MasterParts(backend, live, supervisor)
+        parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
+        objects, secrets = await start_access(backend, settings, supervisor, clock, is_first=is_first)
         election, gate = backend.election, backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
         info = MasterInfo(
             name=settings.name,
-            started_seconds=clock.wall_ns() // NS_PER_SECOND,
+            started_seconds=parts.started_seconds,
             disk_bytes_written=lambda: backend.disk_bytes_written,
-            actors=lambda: (*supervisor.status(), *runner.actors()),
+            actors=parts.actors,
+            other_actors=lambda: parts.first_actors(),  # noqa: PLW0108 - it is set later
             add_metrics=backend.add_metrics,
             turns=turns,
         )
-        registry = _start_registry(backend, settings, supervisor, stack)
+        registry = _open_registry(backend, settings, stack)
         web = WebDoors(backend, objects, registry, lambda: server)
         server: ApiServer = ApiServer(
             objects,
@@ -147,7 +198,11 @@ async def serve(
         server.add(
             services["Access"],
             AccessService(
-                gate, objects, secrets, lambda: _addresses(backend, settings, port, network), backend.members
+                gate,
+                objects,
+                secrets,
+                lambda: _addresses(backend, settings, parts.port, network),
+                backend.members,
             ),
         )
 
@@ -155,7 +210,6 @@ async def serve(
             backend.lead(tasks, recorder, server.backups)
             tasks.start("encryption", secrets.reseal)
 
-        planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         runner = LeaderRunner(
             election,
             objects,
@@ -164,37 +218,23 @@ async def serve(
             clock,
             _controller_settings(settings),
             masters=backend.addresses,
-            api_endpoints=MasterEndpoints(backend, network, lambda: settings.api_address(port) or f":{port}"),
+            api_endpoints=MasterEndpoints(
+                backend, network, lambda: settings.api_address(parts.port) or f":{parts.port}"
+            ),
             authority=MasterAuthority(gate.records),
             leader_tasks=lead,
             cluster=backend.cluster_id,
-            ends_planned_stop=planned_stop.ends,
+            ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
             maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
             members=backend.members,
         )
-        await _wait_writable(objects, gate.keys, network)
-        supervisor.start("ranges", network.follow)
-        supervisor.start("definitions", objects.defined.run)
-        port = await server.start(settings.listen)
-        try:
-            await backend.start(supervisor, settings.api_address(port), objects)
-            supervisor.start("planned-stop", planned_stop.watch, restart=False)
-            supervisor.forget("planned-stop")
-            supervisor.start("control-plane", runner.run)
-            log.info("serving", master=settings.name, listen=settings.listen, port=port)
-            async with _metrics(settings.metrics_listen, server):
-                notify.ready("serving")
-                await first_of(stop.wait(), backend.failed(), network.settle_later())
-                if stop.is_set():
-                    planned_stop.note()
-                await backend.transfer_leadership()
-        finally:
-            web.stop()
-            await server.stop(STOP_GRACE_SECONDS)
+        parts.objects, parts.network, parts.registry = objects, network, registry
+        parts.web, parts.server, parts.runner = web, server, runner
+        yield parts
 
 
-def _start_registry(
-    backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, stack: contextlib.AsyncExitStack
+def _open_registry(
+    backend: StoreBackend, settings: MasterSettings, stack: contextlib.AsyncExitStack
 ) -> RegistryService:
     registry = RegistryService(
         backend.store,
@@ -206,7 +246,6 @@ def _start_registry(
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
         lambda: backend.contact.problem,
     )
-    registry.start(supervisor)
     stack.push_async_callback(registry.close)
     return registry
 

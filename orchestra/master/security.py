@@ -81,10 +81,16 @@ def _first_keys(settings: MasterSettings) -> pb.MasterKeys:
 
 
 async def start_access(
-    backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, clock: Clock
+    backend: StoreBackend,
+    settings: MasterSettings,
+    supervisor: Supervisor,
+    clock: Clock,
+    *,
+    is_first: bool = True,
 ) -> tuple[ObjectStore, SealedStore]:
     """Connects the gate to the store. Returns the API's objects, and the store below them.
 
+    Only a master's first process confirms the cluster's keys, and writes the audit log.
     Raises: OrchestraError.
     """
     gate, keys = backend.gate, backend.gate.keys
@@ -108,9 +114,11 @@ async def start_access(
         )
     gate.attach(records, policy)
     supervisor.start("credentials", records.follow)
-    supervisor.start("keys", records.maintain)
     supervisor.start("roles", policy.run)
     supervisor.start("streams", gate.run)
+    if not is_first:
+        return objects, sealed
+    supervisor.start("keys", records.maintain)
     supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
         log.warning(

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 # How often an idle etcd watch is told of progress; etcd's default.
 PROGRESS_SECONDS = 600.0
+# A cluster with fewer nodes leaves most of one core idle.
+SPLIT_NODES = 250
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
 
@@ -90,6 +92,10 @@ class MasterSettings:
     audit: AuditSettings = field(default_factory=AuditSettings)
     backups: BackupSettings | None = None
     acme: AcmeSettings | None = None
+    # How many processes the master is, or 0 for as many as suit the machine.
+    processes: int = 0
+    # The master is one process until the cluster has this many nodes.
+    split_nodes: int = SPLIT_NODES
 
     def api_address(self, port: int) -> str:
         """The API address for other machines, "" if it is not known. port: the API server's."""

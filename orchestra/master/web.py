@@ -11,6 +11,7 @@ from orchestra.master.backend import StoreBackend
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
     from orchestra.api.rest.server import RestApi
 
 
@@ -35,6 +36,11 @@ class WebDoors:
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
         return await (self._rest or await self._open_rest()).answer(request)
+
+    def add_metrics(self, metrics: "Metrics") -> None:
+        """Adds the metrics of the REST API, if it has been used."""
+        if self._rest is not None:
+            self._rest.add_metrics(metrics)
 
     def stop(self) -> None:
         """Ends the streams of the REST API."""

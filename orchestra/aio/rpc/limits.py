@@ -72,3 +72,7 @@ CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without
 WEB_KEEPALIVE: Final = Keepalive(interval_ms=30_000, timeout_ms=60_000, without_calls=True)
 # Other clients with several masters: a call must have time left to be repeated at another one.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
+
+# A client with a certificate of the cluster offers this protocol beside h2, and no server chooses it. A
+# master of several processes sees it in the TLS hello, and gives the connection to its control plane.
+MACHINE_PROTOCOL: Final = "orchestra-machine"

@@ -94,11 +94,14 @@ class RpcServer:
         )
         self._server: Server | None = None
 
-    def add(self, service: ServiceDescriptor, servicer: object) -> None:
+    def add(
+        self, service: ServiceDescriptor, servicer: object, around: Callable[[Method], Method] | None = None
+    ) -> None:
         """Adds a service, whose methods are those of `servicer`.
 
         Unary methods are coroutines, streaming ones async generators, which are closed before the call ends.
         Both may return encoded messages, and may take encoded requests (see `encoded`).
+        `around` wraps each method, inside the guard.
         Raises: TypeError if the servicer lacks a method.
         """
         methods = []
@@ -108,7 +111,7 @@ class RpcServer:
                 raise TypeError(f"{type(servicer).__name__} has no method {method.name}")
             wrapped = self._calls.wrap(method, behave)
             methods.append(method_of(method, wrapped, takes_encoded=takes_encoded(behave)))
-        self.add_methods(service, methods)
+        self.add_methods(service, methods if around is None else map(around, methods))
 
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
         """Adds a service whose methods handle errors, deadlines and the end of streams themselves."""
@@ -123,12 +126,7 @@ class RpcServer:
         Raises: ListenError, UsageError.
         """
         address = check_address(listen)
-        self._add_health_and_reflection()
-        if self._guard is None:
-            server = self._make_server()
-        else:
-            server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
-            self._guard.on_renewal(server.renew_tls)
+        server = self._make_engine()
         try:
             port = await server.start(address)
         except OSError as error:
@@ -138,6 +136,23 @@ class RpcServer:
             ) from error
         self._server = server
         return port
+
+    def open(self) -> None:
+        """Starts to serve without a port: its engine is handed connections. Raises: UsageError."""
+        self._server = self._make_engine()
+
+    @property
+    def engine(self) -> Server | None:
+        """The engine's server while this one runs."""
+        return self._server
+
+    def _make_engine(self) -> Server:
+        self._add_health_and_reflection()
+        if self._guard is None:
+            return self._make_server()
+        server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
+        self._guard.on_renewal(server.renew_tls)
+        return server
 
     async def stop(self, grace_seconds: float) -> None:
         """Refuses new calls, ends streams at once and unary calls after the grace. Safe to call twice."""

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import encoded
@@ -27,6 +27,12 @@ BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
 # A volume is busy while it is copied, and its agent is away for a moment after a change of leader.
 _TRIES: Final = 5
 _RETRY_S: Final = 2.0
+
+
+class BackupItems(Protocol):
+    """The source of the images and the volumes in a scheduled backup."""
+
+    def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]: ...
 
 
 class BackupsService:

@@ -38,6 +38,8 @@ class MasterInfo:
     started_seconds: int = 0
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
+    # The tasks of the master's other processes. Each process reports only its own as metrics.
+    other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
     turns: "TurnWatch | None" = None
 
@@ -98,7 +100,7 @@ class ClusterService:
                     last_error=actor.last_error,
                     queue_length=actor.queue_length,
                 )
-                for actor in info.actors()
+                for actor in (*info.actors(), *info.other_actors())
             ],
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,

@@ -141,7 +141,7 @@ class Members:
 
     def check_reachable(self) -> None:
         """Raises PreconditionFailed if a master has no peer address, so that a new one could not reach it."""
-        for info in self._member.membership():
+        for info in self.listed().members:
             if not info.peer_addresses:
                 raise PreconditionFailed(
                     f"master {info.name} has no peer address, so no other master can reach it: "

@@ -1,11 +1,12 @@
 """ApiServer: all gRPC services of a master on one port."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
-from orchestra.aio.rpc.contract import Guard
+from orchestra.aio.rpc.contract import Context, Guard, Method
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import Web
@@ -36,6 +37,9 @@ from orchestra.store.objects.errors import api_error
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+
+# Returns what serves a call of a method.
+Route = Callable[[Method, Context], Callable[[Any, Context], Awaitable[Any]]]
 
 
 def _no_leader() -> Leader | None:
@@ -87,8 +91,12 @@ class ApiServer:
         )
         services = api.DESCRIPTOR.services_by_name
         # Adds a service, before start().
-        self.add = add = self._server.add
-        add(services["Objects"], self.objects)
+        self.add = self._server.add
+        self.add(services["Objects"], self.objects)
+        # Both are set in a master of several processes: see `serve_apart` and `metrics`.
+        self._route: Route | None = None
+        self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
+        add = partial(self._server.add, around=self._routed)
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
@@ -109,8 +117,30 @@ class ApiServer:
         """The agents' hub while this master leads, else None."""
         return self._agents.hub
 
+    @property
+    def rpc(self) -> RpcServer:
+        """The server that carries the calls."""
+        return self._server
+
+    def serve_apart(self, address: Callable[[], str], route: Route) -> None:
+        """This master's control plane runs in another process, which takes calls at `address`.
+
+        `route` chooses what serves each call that may be for the control plane.
+        """
+        self._forwarding.own_control_plane, self._route = address, route
+
+    def _routed(self, method: Method) -> Method:
+        def behave(request: Any, context: Context) -> Awaitable[Any]:
+            return (method.behave if self._route is None else self._route(method, context))(request, context)
+
+        return replace(method, behave=behave)
+
     async def metrics(self) -> "Metrics":
-        """One scrape by Prometheus."""
+        """One scrape by Prometheus, of all processes of the master."""
+        return await (self.all_metrics or self.own_metrics)()
+
+    async def own_metrics(self) -> "Metrics":
+        """The metrics of this process."""
         # Imported here, so that masters without metrics do not load it.
         from orchestra.api.grpc.prometheus import master_metrics
 

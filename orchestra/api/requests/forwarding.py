@@ -35,6 +35,8 @@ class Forwarding:
         self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
+        # Where this master's control plane takes calls if it runs in another process, or "".
+        self.own_control_plane: Callable[[], str] = str
         self._address = ""
         self._channel: Channel | None = None
         # How many calls each channel carries; one to an earlier leader closes with its last call.
@@ -162,6 +164,8 @@ class Forwarding:
             raise _unavailable(
                 f"this master does not lead, but {str(forwarded_by)!r} forwarded the call to it"
             )
+        if leader is not None and leader.name == self._name and (address := self.own_control_plane()):
+            leader = Leader("", address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")
         if leader.name == self._name:

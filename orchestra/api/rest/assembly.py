@@ -30,7 +30,9 @@ def rest_api(
 
     async def metrics() -> Metrics:
         figures = await server.metrics()
-        api.add_metrics(figures)
+        # In a master of several processes, each has added its own.
+        if server.all_metrics is None:
+            api.add_metrics(figures)
         return figures
 
     add_discovery(routes)

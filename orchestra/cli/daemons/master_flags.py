@@ -11,7 +11,7 @@ from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.daemons.etcd_flags import etcd_of
 from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
-from orchestra.master.settings import PROGRESS_SECONDS, MasterSettings, host_of, is_wildcard
+from orchestra.master.settings import PROGRESS_SECONDS, SPLIT_NODES, MasterSettings, host_of, is_wildcard
 from orchestra.objects.names import dns_subdomain
 from orchestra.store.kv.etcd_access import EtcdAccess
 
@@ -37,6 +37,7 @@ RELOADABLE = (
     "caller-streams",
     "caller-objects",
 )
+PROCESSES_MAX = 32
 DEFAULT_LISTEN = "127.0.0.1:7070"
 DEFAULT_DATA_DIR = "./orchestra-master"
 
@@ -91,6 +92,14 @@ FLAGS = (
         "How often idle watches of etcd's API get a progress notification, if they ask for it.",
         shape="duration",
         default=PROGRESS_SECONDS,
+    ),
+    Flag(
+        "processes",
+        "How many processes the master runs as: 1, 2 to give the control plane one of its own, or more, of "
+        "which the rest serve the API. With auto it is one until the cluster is large, if the machine has "
+        "the cores and the memory for more.",
+        default="auto",
+        check=lambda text: _processes(text),  # noqa: PLW0108 - it is defined below
     ),
     *network_flags.FLAGS,
     *acme_flags.FLAGS,
@@ -153,8 +162,23 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         ranges=network_flags.asked_ranges(options),
         acme=acme_flags.acme_of(options),
         backups=backup_flags.backups_of(options),
+        processes=_processes(options.processes),
+        split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
     )
+    if etcd and settings.processes > 1:
+        raise UsageError(
+            f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"
+        )
     return security_flags.with_security(settings, options, join)
+
+
+def _processes(text: str) -> int:
+    """The number of processes, or 0 for auto."""
+    if text == "auto":
+        return 0
+    if text not in map(str, range(1, PROCESSES_MAX + 1)):
+        raise UsageError(f'--processes is auto or a number from 1 to {PROCESSES_MAX}, got "{text}"')
+    return int(text)
 
 
 def _etcd(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:

@@ -1,13 +1,14 @@
 """The pieces on this master's disk. Every method but `path` blocks: call it through `Disk.run`."""
 
 import asyncio
+import contextlib
 import errno
 import hashlib
 import os
 import shutil
 import threading
 import uuid
-from collections.abc import Callable, Container, Generator
+from collections.abc import Callable, Container, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -38,7 +39,13 @@ class Draft:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.size = 0
-        self._digester = Digester()
+        # It is None once another process has appended.
+        self._digester: Digester | None = Digester()
+
+    def has_grown_to(self, size: int) -> None:
+        """Takes the size that the draft has after another process of the master has had it."""
+        if size != self.size:
+            self.size, self._digester = size, None
 
     def append(self, data: bytes | bytearray) -> None:
         """Appends data, unless the blob would get too large or the disk too full.
@@ -60,12 +67,13 @@ class Draft:
             file.write(data)
             if size // _UNSYNCED_BYTES_MAX > self.size // _UNSYNCED_BYTES_MAX:
                 sync_data(file.fileno())
-        self._digester.update(data)
+        if self._digester is not None:
+            self._digester.update(data)
         self.size = size
 
     def check(self, digest: str) -> None:
         """Raises Refusal unless the content has this digest, and OSError if it cannot be read."""
-        found, algorithm = self._digester.digest(), digest.partition(":")[0]
+        found, algorithm = self._digester.digest() if self._digester else "", digest.partition(":")[0]
         if not found.startswith(algorithm):
             with self.path.open("rb") as file:
                 found = f"{algorithm}:{hashlib.file_digest(file, algorithm).hexdigest()}"
@@ -90,7 +98,8 @@ class Disk:
         # pool.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
-        self._has_folders = False
+        # Only a master's first process removes old drafts, once, before any new one is made.
+        self.has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
         """Runs blocking work in one of the registry's threads."""
@@ -103,8 +112,9 @@ class Disk:
     def drop_old_drafts(self) -> None:
         """Removes the drafts that an earlier process has left."""
         with self._lock:
-            if not self._has_folders and self._drafts.exists():
+            if self.has_old_drafts and self._drafts.exists():
                 shutil.rmtree(self._drafts)
+            self.has_old_drafts = False
 
     def draft(self) -> Draft:
         """Creates an empty draft."""
@@ -115,7 +125,6 @@ class Disk:
                 if not folder.exists():
                     folder.mkdir(0o700, parents=True, exist_ok=True)
                     _sync(folder.parent)
-            self._has_folders = True
         path = self._drafts / str(uuid.uuid4())
         path.touch(0o600)
         return Draft(path)
@@ -125,7 +134,7 @@ class Disk:
         draft.check(digest)
         _sync(draft.path)
         os.utime(draft.path)
-        with self._lock:
+        with self._lock, _locked(self._pieces):
             draft.path.replace(self.path(digest))
         _sync(self._pieces)
 
@@ -159,9 +168,23 @@ class Disk:
     def sweep(self, wanted: Container[str], before_seconds: float) -> None:
         """Removes the pieces that are not `wanted` and were last written before a Unix time."""
         for path in self._pieces.glob("*"):
-            with self._lock:
+            with self._lock, _locked(self._pieces):
                 if path.name not in wanted and path.stat().st_mtime < before_seconds:
                     path.unlink()
+
+
+@contextlib.contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Locks a folder against the master's other processes."""
+    # Windows lacks the module, and its command line needs the names in this one.
+    import fcntl
+
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def _sync(path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import in_thread
-from orchestra.api.grpc.backups import BackupsService
+from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -53,13 +53,13 @@ class ScheduledBackups:
         assert keys.path is not None
         self._key_file = keys.path
         self._clock = clock
-        self._items: BackupsService | None = None
+        self._items: BackupItems | None = None
         self._hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
         self._attempts = {"success": 0, "failure": 0}
         # None while another master leads.
         self._progress: Progress | None = None
 
-    async def run(self, recorder: Recorder, items: BackupsService | None = None) -> None:
+    async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Takes backups as they become due, until it is cancelled at the end of the term."""
         self._items = items
         guards, keys = (await self._member.election.won()).guards, self._keys

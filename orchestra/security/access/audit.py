@@ -93,7 +93,10 @@ class AuditLog:
             "responseStatus": {"reason": code or "OK"},
             **more,
         }
-        line = json.dumps(event, separators=(",", ":")).encode() + b"\n"
+        self.add_line(json.dumps(event, separators=(",", ":")).encode() + b"\n")
+
+    def add_line(self, line: bytes) -> None:
+        """Queues an encoded event, or counts it as lost if the queue is full."""
         if self._bytes + len(line) > _QUEUED_BYTES_MAX:
             self._lost += 1
             return

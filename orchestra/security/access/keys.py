@@ -1,7 +1,7 @@
 """This master's keys, and the TLS settings that follow from them."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -34,7 +34,10 @@ class MasterKeys:
     def __init__(self, name: str, path: Path | None, hosts: Sequence[str], stored: pb.MasterKeys) -> None:
         self.name = name
         self.path = path
+        self.hosts = tuple(hosts)
         self._hosts = (CLUSTER_NAME, *hosts)
+        # It waits until the master's other processes use a version of the Trust record, if it has any.
+        self.share: Callable[[int], Awaitable[None]] | None = None
         self._service_hosts: Sequence[str] = ()
         self._private_key = stored.private_key or new_key()
         self.public_key = public_key_of(self._private_key)
@@ -109,10 +112,14 @@ class MasterKeys:
         """For a new master that finds itself in an open cluster."""
         self._take(pb.Trust(), pb.Keyring())
 
+    def stored(self) -> pb.MasterKeys:
+        """Returns what the key file holds once it is current."""
+        return pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
+
     async def save(self) -> None:
         """Writes the key file, if it is out of date. An open cluster has none. Raises: OrchestraError."""
         async with self._saving:
-            stored = pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
+            stored = self.stored()
             if self.path is not None and self.trust.stage != pb.OPEN and stored != self._saved:
                 await in_thread(save_keys, self.path, stored)
                 self._saved = stored

@@ -192,8 +192,10 @@ class Records:
     async def _do_own_part(self) -> None:
         keys = self.keys
         stage, keyring_version, encrypted = keys.trust.stage, keys.keyring.version, len(keys.trust.encrypted)
-        # A master confirms only what is on its disk.
+        # A master confirms only what is on its disk, and what all its processes use.
         await keys.save()
+        if keys.share is not None:
+            await keys.share(keys.trust.version)
 
         def change(trust: pb.Trust, keyring: pb.Keyring) -> None:
             members = self.members()

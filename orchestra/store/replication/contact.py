@@ -25,11 +25,16 @@ class Contact:
             self._leaderless_since = None
         elif self._leaderless_since is None:
             self._leaderless_since = now
-        before, self.problem = self.problem, ""
         if self._leaderless_since is not None and now - self._leaderless_since >= LEADERLESS_SECONDS:
-            self.problem = "no majority of masters answers this one, and it knows no leader"
+            self.set_problem("no majority of masters answers this one, and it knows no leader")
         elif behind_since is not None and now - behind_since >= BEHIND_SECONDS:
-            self.problem = "this master does not keep up with the leader"
-        if self.problem and not before:
+            self.set_problem("this master does not keep up with the leader")
+        else:
+            self.problem = ""
+
+    def set_problem(self, problem: str) -> None:
+        """Sets `problem`, and tells the listeners if there was none before."""
+        before, self.problem = self.problem, problem
+        if problem and not before:
             for listener in self.on_loss:
                 listener()

@@ -88,6 +88,8 @@ def test_how_an_etcd_is_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         (["--listen=nowhere"], '--listen: "nowhere" is not an address'),
         (["--store=sqlite"], '--store is "embedded" or "etcd://HOST:PORT'),
         (["--store=etcd://"], "names no address"),
+        (["--processes=0"], '--processes is auto or a number from 1 to 32, got "0"'),
+        (["--store=etcd://a:1", "--processes=3"], "on etcd, start more masters"),
         (["--store=etcd://a:1", "--join=a:1"], "--join is for the embedded store"),
         (["--store=etcd://a:1", "--listen=0.0.0.0:7070"], "set --advertise HOST:PORT"),
         (["--store=https://a:1,http://b:2"], "mixes http:// and https://"),

@@ -49,6 +49,8 @@ class Acceptor:
         """
         self.http1 = http1
         self.make_room = make_room
+        # It takes a connection and its first bytes away to another process, if it returns true.
+        self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # TLS handshakes that have yet to begin.
         self.waiting: dict[Arrival, bytes] = {}
         self._is_working = False
@@ -131,8 +133,10 @@ class Acceptor:
 class Arrival(asyncio.Protocol):
     """An accepted connection, until its first byte has arrived and its TLS handshake has ended."""
 
-    def __init__(self, acceptor: Acceptor) -> None:
+    def __init__(self, acceptor: Acceptor, first: bytes = b"") -> None:
+        """`first` is what another process has read from the connection."""
         self._acceptor = acceptor
+        self._first = first
         self._transport: Any = None
         self._timer: asyncio.TimerHandle | None = None
 
@@ -153,12 +157,17 @@ class Arrival(asyncio.Protocol):
         self._timer = asyncio.get_running_loop().call_later(
             HANDSHAKE_MS_MAX / 1000, self.refuse, "it has not finished its handshake in time"
         )
+        if self._first:
+            self.data_received(self._first)
 
     def data_received(self, data: bytes) -> None:
         acceptor = self._acceptor
         if self in acceptor.waiting:
             # A hello in several parts. Until here the socket is read, to hear of a client that gives up.
             self._transport.pause_reading()
+        elif acceptor.divert is not None and acceptor.divert(self._transport, data):
+            self.abort()
+            return
         elif data[0] != _TLS or acceptor.context is None:
             self.begin(data)
             return

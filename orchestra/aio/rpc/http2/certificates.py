@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
+from orchestra.aio.rpc.limits import MACHINE_PROTOCOL
 from orchestra.base.errors import UsageError
 from orchestra.base.systems import IS_LINUX
 
@@ -74,6 +75,8 @@ def client_context(tls: Tls) -> ssl.SSLContext:
     context.hostname_checks_common_name = not tls.server_name
     if tls.certificate or tls.key:
         load_certificate(context, tls)
+        if tls.server_name:
+            context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 
 
@@ -89,7 +92,7 @@ def _context(protocol: int, tls: Tls) -> ssl.SSLContext:
     return context
 
 
-def _file_in_memory() -> int:
+def file_in_memory() -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create("certificate")  # noqa: TID251
     # conda's Python lacks it. Others are spared the time that this import takes.
@@ -108,7 +111,7 @@ def _as_file(data: bytes) -> Iterator[str]:
     Elsewhere it is in a private folder during the block. A client's key has come from a file anyway.
     """
     if IS_LINUX and os.path.isdir("/proc/self/fd"):
-        with open(_file_in_memory(), "wb", buffering=0) as file:
+        with open(file_in_memory(), "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
         return

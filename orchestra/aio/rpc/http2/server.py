@@ -3,14 +3,15 @@
 import asyncio
 import contextlib
 import os
+import socket
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
 from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc.contract import Method, Tls
-from orchestra.aio.rpc.http2.accepting import Acceptor
+from orchestra.aio.rpc.http2.accepting import Acceptor, Arrival
 from orchestra.aio.rpc.http2.handover import Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
@@ -96,6 +97,20 @@ class Http2Server:
         for each in sockets:
             self._servers.append(await loop.create_server(accept, sock=each, backlog=_BACKLOG))
         return int(sockets[0].getsockname()[1])
+
+    def divert(self, elsewhere: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
+        """Offers each new connection with its first bytes, and forgets it if `elsewhere` returns true."""
+        self._acceptor.divert = elsewhere
+
+    async def adopt(self, connected: socket.socket, first: bytes) -> None:
+        """Serves a connection from which another process has read the first bytes. Raises: OSError."""
+        arrival = partial(Arrival, self._acceptor, first)
+        await asyncio.get_running_loop().connect_accepted_socket(arrival, connected)
+
+    def send_away(self) -> None:
+        """Asks the clients of HTTP/2 to make new calls on new connections. Open calls continue."""
+        for connection in tuple(self._state.connections):
+            connection.go_away()
 
     def renew_tls(self, tls: Tls) -> None:
         """Takes other certificates and TLS settings for new connections; those that are open go on.
