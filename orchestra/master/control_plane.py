@@ -32,6 +32,7 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import NO_TERM, LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
+from orchestra.store.parts import NO_PART
 
 log = get_logger("control-plane")
 
@@ -119,7 +120,7 @@ class ControlPlane:
             controller.pause()
         self.hub.follow()
         self.informers.of(POD).before_list = self._prepare
-        self.informers.of_all(lambda kind: kind is not EVENT, self._count_deletion)
+        self.informers.of_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
         supervisor.start("scheduler-view", self.scheduler.follow)

@@ -12,6 +12,7 @@ from typing import Final
 from orchestra.aio.slices import sliced
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ApiObject, name_of
+from orchestra.store.parts import ALL_PARTS, METADATA, SPEC, changed_parts
 
 log = get_logger("store.informer")
 
@@ -94,12 +95,17 @@ class _Index:
 class ObjectCache:
     """It returns the cached objects themselves: copy one before changing it.
 
-    Without `decode`, all objects stay decoded.
+    has_spec: the kind has a spec and a status as pods do. Without `decode`, all objects stay decoded.
     Bound: DECODED_MAX decoded objects, beside those that were put without their stored bytes.
     """
 
     def __init__(
-        self, *, is_namespaced: bool = True, decode: Decode | None = None, decoded_max: int = DECODED_MAX
+        self,
+        *,
+        is_namespaced: bool = True,
+        has_spec: bool = False,
+        decode: Decode | None = None,
+        decoded_max: int = DECODED_MAX,
     ) -> None:
         self._is_namespaced = is_namespaced
         self._decode = decode
@@ -110,7 +116,7 @@ class ObjectCache:
         # The decoded entries that could be decoded again, in the order in which they were decoded or changed.
         self._decoded: OrderedDict[_Entry, None] = OrderedDict()
         self._indexes: dict[str, _Index] = {}
-        self._has_sparse = False
+        self._has_spec = has_spec
 
     def __len__(self) -> int:
         return self._count
@@ -197,33 +203,32 @@ class ObjectCache:
     def _new_index(self, name: str, by: IndexBy, sparse: bool, of_owners: bool) -> _Index | None:
         if name in self._indexes:
             return None
-        self._has_sparse |= sparse
         index = self._indexes[name] = _Index(name, 1 << len(self._indexes), by, sparse, of_owners)
         return index
 
-    def put(self, key: Key, new: ApiObject | None, stored: bytes = b"", revision: int = 0) -> None:
-        """Stores the new state of an object, which is None for a deleted one."""
+    def put(self, key: Key, new: ApiObject | None, stored: bytes = b"", revision: int = 0) -> int:
+        """Stores an object's new state, None for a deleted one. Returns the parts that may differ."""
         if new is None:
             self._remove(key)
-            return
+            return ALL_PARTS
         if (entries := self._entries.get(key[0])) is None:
             entries = self._entries[sys.intern(key[0])] = {}
         if (entry := entries.get(key[1])) is None:
             entry = entries[key[1]] = _Entry()
             self._count += 1
-        old, entry.obj, entry.revision = entry.obj, new, revision
+        parts = changed_parts(entry.stored, stored) if entry.stored and self._has_spec else ALL_PARTS
+        entry.obj, entry.revision = new, revision
         entry.stored = stored if self._decode is not None else b""
         self._decoded.pop(entry, None)
         if entry.stored:
             self._keep_decoded(entry)
-        has_same_spec = self._has_sparse and old is not None and old.spec == new.spec
-        has_same_owners = old is not None and old.metadata.ownerReferences == new.metadata.ownerReferences
         for index in self._indexes.values():
             if not (
-                (has_same_owners and index.of_owners)
-                or (has_same_spec and index.sparse and not entry.indexed & index.bit)
+                (index.of_owners and not parts & METADATA)
+                or (index.sparse and not parts & SPEC and not entry.indexed & index.bit)
             ):
                 index.file(entry, new)
+        return parts
 
     def _remove(self, key: Key) -> None:
         entries = self._entries.get(key[0], {})

@@ -19,6 +19,7 @@ from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject, name_only, with_revision
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
+from orchestra.store.parts import ALL_PARTS
 
 log = get_logger("store.informer")
 
@@ -84,8 +85,12 @@ class Informer(ObjectCache):
         def decode(stored: bytes, revision: int) -> ApiObject:
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
+        fields = kind.message.DESCRIPTOR.fields_by_name
         super().__init__(
-            is_namespaced=kind.namespaced, decode=None if outline else decode, decoded_max=decoded_max
+            is_namespaced=kind.namespaced,
+            has_spec="spec" in fields and fields["spec"].number == 2,
+            decode=None if outline else decode,
+            decoded_max=decoded_max,
         )
         self.kind = kind
         self._outline = outline
@@ -94,7 +99,10 @@ class Informer(ObjectCache):
         # The first list waits for this.
         self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
-        self._handlers: tuple[Handler, ...] = ()
+        # Each handler with the parts whose updates it wants.
+        self._handlers: tuple[tuple[Handler, int], ...] = ()
+        # For a handler: the parts that its update may have touched. See `orchestra.store.parts`.
+        self.changed = ALL_PARTS
         # Whether the cache has only a part of the watch's last batch.
         self._is_applying = False
         self._revision = 0
@@ -107,7 +115,6 @@ class Informer(ObjectCache):
         self._watch: ObjectWatch | None = None
         self.add_index(BY_OWNER, owners, of_owners=True)
         self.add_index(BY_CONTROLLER, controller, of_owners=True)
-        fields = kind.message.DESCRIPTOR.fields_by_name
         self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
         if "spec" in fields and hasattr(kind.new().spec, "nodeName"):
             self.add_index(BY_NODE, node_name)
@@ -121,18 +128,21 @@ class Informer(ObjectCache):
         """Counts for monitoring."""
         return InformerStatus(len(self), self._revision, self._lists, self._handler_errors, self.index_errors)
 
-    def subscribe(self, handler: Handler, *, replays: bool = True) -> Callable[[], None]:
+    def subscribe(
+        self, handler: Handler, *, replays: bool = True, parts: int = ALL_PARTS
+    ) -> Callable[[], None]:
         """Calls `handler(old, new)` for every later change and, if it `replays`, for each cached object.
 
         old is None for a new object; new is None for a deleted one, whose last state is old. The handler must
         not block; its exceptions are logged and counted. Returns a function that ends the subscription.
+        parts: an update that touches none of them may be left out.
         """
-        self._handlers += (handler,)
+        self._handlers += (subscription := (handler, parts),)
         for obj in self.list() if replays else ():
-            self._tell((handler,), None, obj)
+            self._tell((subscription,), None, obj)
 
         def unsubscribe() -> None:
-            self._handlers = tuple(each for each in self._handlers if each is not handler)
+            self._handlers = tuple(each for each in self._handlers if each is not subscription)
 
         return unsubscribe
 
@@ -151,7 +161,7 @@ class Informer(ObjectCache):
         try:
             async for obj in self.each():
                 if self._key(obj) not in told:
-                    self._tell((meanwhile,), None, obj)
+                    self._tell(((meanwhile, ALL_PARTS),), None, obj)
         finally:
             unsubscribe()
         return self.subscribe(handler, replays=False)
@@ -300,15 +310,22 @@ class Informer(ObjectCache):
             # Deleted and created again since the last list: two changes, not an update.
             self._change(key, None, None)
             old = None
-        if event is None:
-            self.put(key, new)
-        else:
-            self.put(key, new, event.value, event.revision)
-        self._tell(self._handlers, old, new)
+        parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
+        self._tell(self._handlers, old, new, parts)
         del held
 
-    def _tell(self, handlers: Iterable[Handler], old: ApiObject | None, new: ApiObject | None) -> None:
-        for handler in handlers:
+    def _tell(
+        self,
+        handlers: Iterable[tuple[Handler, int]],
+        old: ApiObject | None,
+        new: ApiObject | None,
+        parts: int = ALL_PARTS,
+    ) -> None:
+        is_update = old is not None and new is not None
+        for handler, wanted in handlers:
+            if is_update and not wanted & parts and wanted != ALL_PARTS:
+                continue
+            self.changed = parts
             try:
                 handler(old, new)
             except Exception as error:  # noqa: BLE001 - a subscriber's defect must not stop the others
@@ -353,7 +370,9 @@ class Informers:
             self._start(informer)
         return informer
 
-    def of_all(self, wanted: Callable[[Kind], bool], handler: Handler) -> Mapping[Kind, Informer]:
+    def of_all(
+        self, wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS
+    ) -> Mapping[Kind, Informer]:
         """The informers of every stored kind that is `wanted`, in a mapping that follows the registry.
 
         `handler` is subscribed to each of them.
@@ -365,7 +384,7 @@ class Informers:
                 caches.pop(kind, None)
             elif wanted(kind) and caches.get(kind) is not (cache := self.of(kind)):
                 caches[kind] = cache
-                cache.subscribe(handler)
+                cache.subscribe(handler, parts=parts)
 
         self.follow_kinds(update)
         for kind in self._objects.kinds.stored():

@@ -10,6 +10,7 @@ from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
+from orchestra.store.parts import NO_PART
 from orchestra.store.volume_caches import VolumeCaches
 
 
@@ -22,7 +23,7 @@ class EphemeralVolumesReconciler:
         self._recorder = context.recorder("ephemeral-volume-controller")
         self._caches = caches = VolumeCaches(context.informers)
         self.informers = (caches.pods, caches.claims)
-        caches.pods.subscribe(self._pod_changed)
+        caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 
     def all_keys(self) -> list[Key]:

@@ -18,6 +18,7 @@ from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
 from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_OWNER, Informer
+from orchestra.store.parts import METADATA
 
 log = get_logger("controllers.garbage")
 
@@ -55,7 +56,7 @@ class GarbageCollector:
         self._owned: dict[Kind, set[tuple[str, str]]] = {}
         # The dependents whose owners are of no known kind, by the owner's group and kind.
         self._undecided: dict[tuple[str, str], dict[ObjectKey, None]] = {}
-        self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed)
+        self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed, METADATA)
         context.informers.follow_kinds(self._kind_changed)
 
     @property

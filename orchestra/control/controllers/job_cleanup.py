@@ -15,6 +15,7 @@ from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.parts import METADATA
 
 _RECORD_WAIT_NS = 100_000_000
 
@@ -34,7 +35,7 @@ class StrayPodsReconciler:
         self._objects = context.objects
         self._jobs, self._pods = context.informers.of(JOB), context.informers.of(POD)
         self.informers = (self._jobs, self._pods)
-        self._pods.subscribe(self._pod_changed)
+        self._pods.subscribe(self._pod_changed, parts=METADATA)
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:

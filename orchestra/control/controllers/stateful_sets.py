@@ -29,6 +29,7 @@ from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.pods.fencing import fence
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
+from orchestra.store.parts import NO_PART
 
 
 class StatefulSetReconciler:
@@ -45,7 +46,7 @@ class StatefulSetReconciler:
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._history = History(context, STATEFUL_SET, self.queue, self._writes)
         self._claims = SetClaims(context, self.queue, self._writes, recorder)
-        self._pods.subscribe(self._pod_changed)
+        self._pods.subscribe(self._pod_changed, parts=NO_PART)
         nodes = context.informers.of(NODE)
         self.informers = (self._sets, self._pods, self._history.cache, nodes, *self._claims.informers)
 

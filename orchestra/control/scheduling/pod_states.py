@@ -18,17 +18,23 @@ def has_new_needs(old: core.Pod, new: core.Pod) -> bool:
     return old.spec != new.spec or labels_of(old) != labels_of(new)
 
 
-def matters(old: core.Pod, new: core.Pod) -> bool:
+def matters(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bool:
     """Whether a change concerns the scheduler. Most changes of a running pod do not."""
     return (
         not old.spec.nodeName
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
-        or old.metadata.uid != new.metadata.uid
-        or old.metadata.ownerReferences != new.metadata.ownerReferences
-        or old.metadata.HasField("deletionTimestamp") != new.metadata.HasField("deletionTimestamp")
-        or has_new_needs(old, new)
         # The status says how far a resize has come.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
+        or (not is_only_status and (_has_new_standing(old, new) or has_new_needs(old, new)))
+    )
+
+
+def _has_new_standing(old: core.Pod, new: core.Pod) -> bool:
+    before, after = old.metadata, new.metadata
+    return (
+        before.uid != after.uid
+        or before.ownerReferences != after.ownerReferences
+        or before.HasField("deletionTimestamp") != after.HasField("deletionTimestamp")
     )
 
 

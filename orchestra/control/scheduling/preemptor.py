@@ -14,6 +14,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.evicting import Cause
+from orchestra.store.parts import NO_PART
 
 
 class Preemptor:
@@ -28,7 +29,7 @@ class Preemptor:
         # The searches that found nothing in one version of a view. Pods of the same template skip them.
         self._in_vain: set[tuple[int, PodShape]] = set()
         self._searched: tuple[Cycle, int] | None = None
-        self._pods.subscribe(self._pod_changed)
+        self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """Counts pods by priority. Updates are ignored, because a pod's priority never changes."""

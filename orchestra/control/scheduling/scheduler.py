@@ -52,6 +52,7 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.evicting import BY_API
 from orchestra.store.objects.relief import run_workers
+from orchestra.store.parts import STATUS
 from orchestra.store.space import Space
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -122,7 +123,7 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is None or new is None or matters(old, new):
+        if old is None or new is None or matters(old, new, is_only_status=self._pods.changed == STATUS):
             self._changed(POD, old, new)
         if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
             self._queue.retry(name_of(new))

@@ -13,6 +13,7 @@ metadata, whose last byte is otherwise never MARK, so that `expanded` finds it w
 import struct
 import zlib
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
@@ -121,6 +122,23 @@ def expanded(metadata: bytes) -> bytes:
     return metadata[: -size - len(head)] + entries
 
 
+@lru_cache(maxsize=256)
+def _head_of(size: int) -> bytes:
+    """What precedes a pack of this size: the tags of `managedFields`, `fieldsV1` and `Raw`."""
+    head = b"\x0a" + varint(size)
+    head = b"\x3a" + varint(len(head) + size) + head
+    return _MANAGED_FIELDS_TAG + varint(len(head) + size) + head
+
+
+def without_pack(metadata: bytes) -> bytes:
+    """Encoded metadata without the pack at its end, if it has one."""
+    if metadata[-1] != MARK:
+        return metadata
+    size = int.from_bytes(metadata[-_TRAILER_BYTES : -len(_END)], "little")
+    head = _head_of(size)
+    return metadata[: -size - len(head)] if metadata.endswith(head, 0, -size) else metadata
+
+
 def encoded_entries(pack: bytes) -> bytes:
     """An encoded ObjectMeta with nothing but the pack's entries, in Kubernetes' form."""
     return _expansions[pack][1]
@@ -147,10 +165,7 @@ def _records(pack: bytes) -> Iterator[tuple[int, bytes]]:
 
 def _expand(pack: bytes) -> tuple[tuple[bytes, bytes], int]:
     """Returns what stands before the pack in encoded metadata, and the encoded entries."""
-    # The tags of `Raw`, `fieldsV1` and `managedFields`, from the inside out.
-    head = b"\x0a" + varint(len(pack))
-    head = b"\x3a" + varint(len(head) + len(pack)) + head
-    head = _MANAGED_FIELDS_TAG + varint(len(head) + len(pack)) + head
+    head = _head_of(len(pack))
     entries = bytearray()
     try:
         for seconds, piece in _records(pack):

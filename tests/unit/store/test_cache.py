@@ -7,9 +7,10 @@ import pytest
 
 from orchestra.aio.slices import SLICE_STEPS
 from orchestra.objects.kinds import POD
-from orchestra.pb import core
+from orchestra.pb import core, meta
 from orchestra.store.cache import ObjectCache
 from orchestra.store.informer import BY_NODE, Informer, owners
+from orchestra.store.parts import METADATA, NO_PART, SPEC, STATUS, changed_parts
 from tests.unit.store.samples import pod
 from tests.unit.store.test_informer import running
 
@@ -28,7 +29,9 @@ def names(objects):
 @pytest.mark.parametrize("seed", range(5))
 def test_every_read_equals_a_pass_over_all_objects(seed):
     rng, model = random.Random(seed), {}
-    cache = ObjectCache(decode=lambda stored, revision: core.Pod.FromString(stored), decoded_max=2)
+    cache = ObjectCache(
+        has_spec=True, decode=lambda stored, revision: core.Pod.FromString(stored), decoded_max=2
+    )
     for name, (by, how) in INDEXES.items():
         cache.add_index(name, by, **how)
     for revision in range(1, 300):
@@ -111,3 +114,41 @@ async def test_a_late_subscriber_and_a_late_index_miss_no_change(objects, store)
         assert not wrong
         assert told == {obj.metadata.name: obj for obj in informer.list()}
         assert (informer.count_in("a", "b"), informer.count_in("a", "")) == (2, MANY - 4)
+
+
+async def test_a_subscriber_is_spared_the_updates_of_other_parts(objects, store):
+    told = {part: [] for part in (NO_PART, METADATA, SPEC, STATUS)}
+    async with running(Informer(objects, POD)) as informer:
+        for part, seen in told.items():
+            informer.subscribe(lambda old, new, seen=seen: seen.append(informer.changed), parts=part)
+        uid = (await objects.create(pod("a"))).metadata.uid
+        await objects.mutate(POD, "default", "a", lambda it: not it.metadata.labels.update(a="b"))
+        await objects.bind("default", "a", uid, "n1")
+        await objects.mutate(
+            POD, "default", "a", lambda it: not setattr(it.status, "message", "m"), subresource="status"
+        )
+        await objects.delete(POD, "default", "a", meta.DeleteOptions(gracePeriodSeconds=0))
+        await informer.wait_revision(store.revision)
+    updates = {part: seen[1:-1] for part, seen in told.items()}
+    assert updates == {
+        NO_PART: [],
+        METADATA: [METADATA],
+        SPEC: [SPEC | STATUS],
+        STATUS: [SPEC | STATUS, STATUS],
+    }
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_no_change_hides_in_bytes_of_any_order(seed):
+    rng = random.Random(seed)
+    pieces = [
+        core.Pod(**{part: {field: value}}).SerializeToString()
+        for part, field in (("metadata", "name"), ("spec", "nodeName"), ("status", "phase"))
+        for value in ("a", "b" * 200)
+    ]
+    for _ in range(2000):
+        old, new = (b"".join(rng.choices(pieces, k=rng.randrange(1, 5))) for _ in range(2))
+        parts, before, after = changed_parts(old, new), core.Pod.FromString(old), core.Pod.FromString(new)
+        for bit, part in ((METADATA, "metadata"), (SPEC, "spec"), (STATUS, "status")):
+            assert parts & bit or getattr(before, part) == getattr(after, part)
+        changed_parts(old[: rng.randrange(len(old))], rng.randbytes(8))
