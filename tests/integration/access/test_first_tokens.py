@@ -31,8 +31,14 @@ async def order_of(master, call, name, **spec):
                 return order
 
 
-async def test_a_new_pod_brings_a_token_that_ends_with_the_pod_and_with_the_node(master):
-    call = await open_session(master, await master.node("n1"), takes_tokens=True)
+@pytest.mark.parametrize("is_relayed", [False, True])
+async def test_a_new_pod_brings_a_token_that_ends_with_the_pod_and_with_the_node(master, is_relayed):
+    node = await master.node("n1")
+    if is_relayed:
+        # A master that relays a session acts as the node, and does not show its credential.
+        relay = await master.user("relay", groups=["system:masters"])
+        node = relay._replace(as_user="system:node:n1", as_groups=("system:nodes",))
+    call = await open_session(master, node, takes_tokens=True)
     one, other = [
         master.client(await master.bearer((await order_of(master, call, name)).token)) for name in "ab"
     ]
