@@ -36,17 +36,16 @@ def ready_uids(endpoints: discovery.EndpointSlice | None) -> set[str]:
         return set()
     return {
         endpoint.targetRef.uid
-        for endpoint in endpoints.endpoints
-        if endpoint.HasField("targetRef")
-        and (not endpoint.conditions.HasField("ready") or endpoint.conditions.ready)
-    }
+        for endpoint in endpoints.endpoints[:]
+        if (conditions := endpoint.conditions).ready or not conditions.HasField("ready")
+    } - {""}
 
 
 def stopping_uids(endpoints: discovery.EndpointSlice | None) -> set[str]:
     """The uids of the pods that a slice lists as terminating."""
     if endpoints is None:
         return set()
-    return {endpoint.targetRef.uid for endpoint in endpoints.endpoints if endpoint.conditions.terminating}
+    return {endpoint.targetRef.uid for endpoint in endpoints.endpoints[:] if endpoint.conditions.terminating}
 
 
 class Drains:

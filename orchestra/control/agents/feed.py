@@ -7,66 +7,46 @@ node gets these. Services, EndpointSlices and the pod network go to every agent,
 from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
-from orchestra.base.clock import Clock
+from orchestra.control.agents.config_feed import ConfigFeed
 from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.drains import stopping_uids
 from orchestra.control.agents.network_feed import NetworkFeed
-from orchestra.control.agents.outbox import order
+from orchestra.control.agents.outbox import object_key, order
 from orchestra.control.agents.policy_feed import PolicyFeed
 from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.shared_table import ALL_PODS
-from orchestra.control.agents.trust_bundles import TrustBundles
 from orchestra.control.agents.volume_feed import VolumeFeed
 from orchestra.control.controllers.plans import pods as podq
 from orchestra.control.controllers.plans.selections import Selections
-from orchestra.objects.kinds import CONFIG_MAP, ENDPOINT_SLICE, POD, SECRET, SERVICE, ApiObject, kind_of
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE, ApiObject, kind_of
 from orchestra.objects.pods.readiness import gates_of, is_doubted
-from orchestra.objects.pods.references import Reference, config_references
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.store.informer import BY_NODE, Informers
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
 _BY_STOPPING: Final = "stopping"
-# Index of bound pods by the ConfigMaps and Secrets that they refer to.
-_BY_CONFIG: Final = "config"
 
 
 def _stopping(endpoints: ApiObject) -> Iterable[str]:
     return sorted(stopping_uids(endpoints))
 
 
-def _config_key(namespace: str, reference: Reference) -> str:
-    return f"{reference[0]}/{namespace}/{reference[1]}"
-
-
-def _config_keys(pod: ApiObject) -> Iterable[str]:
-    if not pod.spec.nodeName:
-        return ()
-    namespace = pod.metadata.namespace
-    return sorted(_config_key(namespace, reference) for reference in config_references(pod))
-
-
 class Feed:
     """Turns the informers' changes into orders, and tells the DrainNotifier of pods and slices."""
 
     def __init__(
-        self, informers: Informers, sessions: Sessions, rounds: Rounds, draining: DrainNotifier, clock: Clock
+        self, informers: Informers, sessions: Sessions, rounds: Rounds, draining: DrainNotifier
     ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions, rounds)
         self._volumes = VolumeFeed(informers, sessions)
-        self.policies = PolicyFeed(
-            informers, sessions, clock, lambda pod: self._send_pod(pod.spec.nodeName, pod)
-        )
+        self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
         self._selections = Selections()
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_STOPPING, _stopping)
-        self.pods.add_index(_BY_CONFIG, _config_keys, sparse=True)
-        # ConfigMaps and Secrets, by the kind's singular name.
-        self._configs = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
-        self._bundles = TrustBundles(informers)
+        self._configs = ConfigFeed(informers, sessions)
         self._sessions = sessions
         self._draining = draining
         self._rounds = rounds
@@ -82,8 +62,7 @@ class Feed:
             self._services.subscribe(self._selections.service_changed),
             self._services.subscribe(self._service_changed),
             self._slices.subscribe(self._slice_changed),
-            *(configs.subscribe(self._config_changed) for configs in self._configs.values()),
-            self._bundles.informer.subscribe(self._bundle_changed),
+            *self._configs.subscribe(),
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
@@ -108,8 +87,7 @@ class Feed:
             self.pods,
             self._services,
             self._slices,
-            self._bundles.informer,
-            *self._configs.values(),
+            *self._configs.informers,
             *self.network.informers,
             *self._volumes.informers,
             *self.policies.informers,
@@ -122,76 +100,32 @@ class Feed:
 
         With `keeps_pods`, the agent has its pods, and needs only what they refer to.
         """
-        snapshot = self.network.snapshot(node) | self._volumes.snapshot(node)
-        pods = self.pods.by_index(BY_NODE, node)
         # Before the pods, which could not start without them.
-        for config in self._referenced(pods).values():
-            snapshot[_key(config)] = order(config)
-        session = self._sessions.get(node)
+        snapshot = self.network.snapshot(node) | self._volumes.snapshot(node) | self._configs.snapshot(node)
         if keeps_pods:
             return snapshot
+        pods, session = self.pods.by_index(BY_NODE, node), self._sessions.get(node)
         if session is not None and self._rounds.table.unsealed:
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for pod in map(for_agent, filter(None, map(self.policies.released, pods))):
-            snapshot[_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
+            snapshot[object_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
-
-    def _referenced(self, pods: Iterable[ApiObject]) -> dict[Hashable, ApiObject]:
-        """The existing ConfigMaps and Secrets that pods refer to."""
-        found: dict[Hashable, ApiObject] = {}
-        for pod in pods:
-            found.update((_key(each), each) for each in self._bundles.configs_of(pod))
-            for kind, name in config_references(pod):
-                config = self._configs[kind].get(pod.metadata.namespace, name)
-                if config is not None:
-                    found[_key(config)] = config
-        return found
-
-    def _config_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        config = new if new is not None else old
-        assert config is not None
-        value = _config_key(config.metadata.namespace, (kind_of(config).singular, config.metadata.name))
-        nodes = {pod.spec.nodeName for pod in self.pods.by_index(_BY_CONFIG, value)}
-        sessions = [session for node in nodes if (session := self._sessions.get(node)) is not None]
-        if sessions:
-            key, entry = _key(config), order(config, removed=new is None)
-            for session in sessions:
-                session.outbox.push(key, entry)
-
-    def _bundle_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        for pod in self._bundles.changed(new if new is not None else old):
-            if (session := self._sessions.get(pod.spec.nodeName)) is not None:
-                for config in self._bundles.configs_of(pod):
-                    session.outbox.push(_key(config), order(config))
-
-    def _send_configs(self, node: str, old: ApiObject | None, new: ApiObject | None) -> None:
-        """Sends a node what its pod refers to now, and removes what none of its pods refers to any more."""
-        session = self._sessions.get(node)
-        if session is None:
-            return
-        before = self._referenced([old] if old is not None else [])
-        after = self._referenced([new] if new is not None else [])
-        for key, config in after.items():
-            if key not in before:
-                session.outbox.push(key, order(config))
-        dropped = {key: config for key, config in before.items() if key not in after}
-        if dropped:
-            in_use = self._referenced(self.pods.by_index(BY_NODE, node))
-            for key, config in dropped.items():
-                if key not in in_use:
-                    session.outbox.push(key, order(config, removed=True))
 
     def _pod_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         before = old.spec.nodeName if old is not None else ""
         after = new.spec.nodeName if new is not None else ""
+        if not before and not after:
+            return
         is_held = self.policies.pod_changed(old, new)
         if old is not None and before and before != after:
             self._send_pod(before, old, removed=True)
-            self._send_configs(before, old, None)
-        if new is not None and after and (before != after or old is None or _concerns_agent(old, new)):
-            self._send_configs(after, old if before == after else None, new)
-            if not is_held:
-                self._send_pod(after, new)
+        has_new_spec = before != after or old is None or new is None or old.spec != new.spec
+        if has_new_spec:
+            self._volumes.spec_changed(old, new)
+            self._configs.spec_changed(old, new)
+        is_wanted = not is_held and self._sessions.get(after) is not None
+        if new is not None and is_wanted and (has_new_spec or _concerns_agent(old, new)):
+            self._send_pod(after, new)
         if new is None:
             assert old is not None
             self._pod_gone(old)
@@ -238,7 +172,7 @@ class Feed:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
             token = b"" if removed else session.first_token(sent)
             session.outbox.push_pod(
-                _key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
+                object_key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
             )
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -265,13 +199,8 @@ class Feed:
             self._rounds.put(key, order(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes)
 
 
-def _key(obj: ApiObject) -> Hashable:
-    """By uid, so that an order for a recreated object does not replace the removal of the old one."""
-    return kind_of(obj).number, obj.metadata.uid
-
-
 def _concerns_agent(old: ApiObject, new: ApiObject) -> bool:
-    """Whether more has changed than the status that the agent itself reported.
+    """Whether, with the same spec, more has changed than the status that the agent itself reported.
 
     When the master marks a pod's status as doubtful, the agent has to report it again.
     """
@@ -282,7 +211,6 @@ def _concerns_agent(old: ApiObject, new: ApiObject) -> bool:
         or before.deletionGracePeriodSeconds != after.deletionGracePeriodSeconds
         or before.labels != after.labels
         or before.annotations != after.annotations
-        or old.spec != new.spec
         or (new.spec.readinessGates and gates_of(old) != gates_of(new))
         or (is_doubted(new) and not is_doubted(old))
     )

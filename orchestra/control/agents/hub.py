@@ -109,7 +109,7 @@ class AgentHub:
         self.rounds = Rounds(objects.store, informers, lambda: self._draining.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms
         self._draining: DrainNotifier = DrainNotifier(self._sessions, objects.clock, self.rounds.delay_ms)
-        self._feed = Feed(informers, self._sessions, self.rounds, self._draining, objects.clock)
+        self._feed = Feed(informers, self._sessions, self.rounds, self._draining)
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)

@@ -40,6 +40,11 @@ _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
 _SECOND: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
 
 
+def object_key(obj: ApiObject) -> Hashable:
+    """Returns an order's key by uid, so that a recreated object does not replace the old one's removal."""
+    return kind_of(obj).number, obj.metadata.uid
+
+
 def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False) -> bytes:
     """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid.
 
@@ -115,12 +120,12 @@ class Outbox:
         self.has_begun = True
         if not self._closed:
             self._rounds.join(self._wake)
-        self._wake.set()
+        self._rounds.wake(self._wake)
 
     def push(self, key: Hashable, entry: bytes) -> None:
         """Queues an order made by order()."""
         self._orders[key] = entry
-        self._wake.set()
+        self._rounds.wake(self._wake)
 
     def push_pod(self, key: Hashable, entry: bytes, namespace: str) -> None:
         """Queues the order of a pod, behind the Services and image tags that it may depend on."""
@@ -136,7 +141,7 @@ class Outbox:
         for key in self._orders.keys() & entries.keys():
             del self._orders[key]
         self._orders.update(entries)
-        self._wake.set()
+        self._rounds.wake(self._wake)
 
     def applied(self) -> asyncio.Future[None]:
         """Returns a future that ends once the agent has applied all orders so far, or its session is over.
@@ -151,14 +156,14 @@ class Outbox:
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             self._waiters.append((table.mark.number + bool(table.unsealed), done))
-            self._wake.set()
+            self._rounds.wake(self._wake)
         return done
 
     def push_ahead(self, key: Hashable, entry: bytes) -> None:
         """Queues an order before all shared ones and all that push() has queued, and behind all others."""
         self._ahead.pop(key, None)
         self._ahead[key] = entry
-        self._wake.set()
+        self._rounds.wake(self._wake)
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message, behind all orders queued so far."""
@@ -166,7 +171,7 @@ class Outbox:
             self.close(Unavailable("the agent reads too slowly: session ended, dial again"))
             return
         self._messages.append(message)
-        self._wake.set()
+        self._rounds.wake(self._wake)
 
     def close(self, reason: ApiError | None) -> None:
         """Ends the call, with an error if a reason is given. Only the first call counts."""
@@ -189,8 +194,6 @@ class Outbox:
         """What to write to the stream, until close(). Raises: the reason given to close()."""
         while True:
             await self._wake.wait()
-            if self._rounds.is_large:
-                await give_way()
             self._wake.clear()
             if self._closed:
                 if self._reason is not None:
@@ -199,10 +202,10 @@ class Outbox:
             # Later messages have to stay behind later orders.
             messages = len(self._messages)
             for message in await self._take_orders():
+                if len(message) >= PACKED_ORDERS_BYTES and self._rounds.is_large:
+                    await give_way()
                 with self._stall_timer():
                     yield message
-                if len(message) >= PACKED_ORDERS_BYTES:
-                    await give_way()
             for _ in range(messages):
                 with self._stall_timer():
                     yield self._messages.popleft()

@@ -11,8 +11,8 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.slices import give_way
 from orchestra.aio.turns import aside_if
-from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions
@@ -31,8 +31,6 @@ log = get_logger("agents")
 
 # A node keeps a policy for one or two of these intervals after its last selected pod has gone.
 SWEEP_SECONDS: Final = 15.0
-# The work leaves the event loop to others after this time.
-_SLICE_NS: Final = 5_000_000
 # A larger policy is compiled in a thread.
 _SMALL_BYTES: Final = 8192
 
@@ -43,12 +41,10 @@ class PolicyFeed:
     `release` sends a pod that was held back.
     """
 
-    def __init__(
-        self, informers: Informers, sessions: Sessions, clock: Clock, release: Callable[[core.Pod], None]
-    ) -> None:
+    def __init__(self, informers: Informers, sessions: Sessions, release: Callable[[core.Pod], None]) -> None:
         self._policies, self._pods = informers.of(NETWORK_POLICY), informers.of(POD)
         self._namespaces, self._nodes = informers.of(NAMESPACE), informers.of(NODE)
-        self._sessions, self._now_ns, self._release = sessions, clock.monotonic_ns, release
+        self._sessions, self._release = sessions, release
         self.informers = (self._policies, self._namespaces)
         # It exists while the cluster has policies.
         self._needs: Needs | None = None
@@ -58,12 +54,13 @@ class PolicyFeed:
         self._changed_namespaces: dict[str, None] = {}
         self._changed_nodes: dict[str, None] = {}
         self._waiting: list[asyncio.Event] = []
+        # Whether the model has yet to get all pods.
+        self._lacks_pods = False
         self._is_sweep_due = False
         # By uid: the state in which a held pod's node has it, which is None for a new pod.
         self._held: dict[str, core.Pod | None] = {}
         self._task: asyncio.Task[None] | None = None
         self._sweep: asyncio.TimerHandle | None = None
-        self._paused_ns = 0
 
     def subscribe(self) -> list[Callable[[], None]]:
         """Subscribes to the informers, and returns the functions that end the work."""
@@ -151,7 +148,7 @@ class PolicyFeed:
         from orchestra.objects.traffic.needs import Needs
 
         self._needs = Needs(self._send)
-        self._changed_pods = {key_of(pod): pod for pod in self._pods.list()}
+        self._lacks_pods = True
         self._changed_policies = dict.fromkeys(map(key_of, self._policies.list()))
         self._changed_namespaces = dict.fromkeys(each.metadata.name for each in self._namespaces.list())
         self._changed_nodes = dict.fromkeys(each.metadata.name for each in self._nodes.list())
@@ -165,14 +162,14 @@ class PolicyFeed:
             self._task = asyncio.get_running_loop().create_task(self._work())
 
     async def _work(self) -> None:
-        self._paused_ns = self._now_ns()
         while self._has_changes() or self._waiting or self._is_sweep_due:
-            waiting = len(self._waiting)
+            waiting, pods = len(self._waiting), self._changed_pods
             try:
                 await self._round()
             except Exception as error:  # noqa: BLE001 - held pods must not wait on a task that has died
                 log.error("cannot work out the nodes' policies, starting over", error)
                 await asyncio.sleep(1)
+                self._changed_pods = pods | self._changed_pods
                 self._begin()
                 for session in self._sessions:
                     session.outbox.close(Unavailable("the master has lost track of policies: dial again"))
@@ -187,20 +184,15 @@ class PolicyFeed:
             self._needs = None
 
     def _has_changes(self) -> bool:
-        return any(
+        return self._lacks_pods or any(
             (self._changed_pods, self._changed_policies, self._changed_namespaces, self._changed_nodes)
         )
 
     async def _round(self) -> None:
         pods, self._changed_pods = self._changed_pods, {}
         if self._held:
-            before = self._needs
             for informer in self.informers:
                 await informer.catch_up(self._pods.revision)
-            if self._needs is not before:
-                # The first policy has come, so all pods count as changed.
-                await self._round()
-                return
         is_sweep_due, self._is_sweep_due = self._is_sweep_due, False
         if (needs := self._needs) is not None:
             await self._apply(needs, pods)
@@ -232,6 +224,10 @@ class PolicyFeed:
             await self._do(needs.set_node(name, self._nodes.get("", name)))
         for key, pod in pods.items():
             await self._do(needs.set_pod(key, pod))
+        if self._lacks_pods:
+            self._lacks_pods = False
+            async for each in self._pods.each():
+                await self._do(needs.set_pod(key_of(each), each))
         # Removals come last, so that a pod is not left without the policy that replaces another.
         for key in sorted(policies, key=lambda key: self._policies.get(*key) is None):
             compiled = None
@@ -243,9 +239,7 @@ class PolicyFeed:
     async def _do(self, steps: Iterable[None] = ()) -> None:
         """Takes steps, and lets other tasks run whenever a slice of time is used up."""
         for _ in chain(steps, [None]):
-            if self._now_ns() - self._paused_ns > _SLICE_NS:
-                await asyncio.sleep(0)
-                self._paused_ns = self._now_ns()
+            await give_way()
 
     def _send(self, nodes: Collection[str], order: "Order") -> None:
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:

@@ -5,6 +5,7 @@ changes that come meanwhile share the next one. So the leader sends a bounded nu
 """
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import Final
 
@@ -14,9 +15,11 @@ from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import Store
 
-# How many agents are woken in one turn of the loop. A cluster with no more than these is not paced.
+# How many agents a round wakes together. A cluster with no more than these is not paced.
 AT_ONCE: Final = 32
 AGENT_SECONDS: Final = 0.001
+# How many outboxes of a large cluster wake in one turn of the loop, for whatever reason.
+_WAKES_MAX: Final = 64
 # A change waits for the rest of one round and then for its own. A third one allows for a busy master.
 _ROUNDS_TO_ARRIVE: Final = 3
 # Without agents, changes are sealed after this many, so that the table can forget removals.
@@ -36,6 +39,7 @@ class Rounds:
         # The informers whose objects have revisions in the table.
         self._sources = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
         self._readers: dict[asyncio.Event, None] = {}
+        self._waking: OrderedDict[asyncio.Event, None] = OrderedDict()
         self._task: asyncio.Task[None] | None = None
         self._is_pacing = False
 
@@ -86,6 +90,21 @@ class Rounds:
             self._task.cancel()
             self._task, self._is_pacing = None, False
 
+    def wake(self, wake: asyncio.Event) -> None:
+        """Sets an outbox's event. In a large cluster it queues for that, so that no turn has many writes."""
+        if not self.is_large:
+            wake.set()
+        elif not wake.is_set():
+            if not self._waking:
+                asyncio.get_running_loop().call_soon(self._wake_some)
+            self._waking[wake] = None
+
+    def _wake_some(self) -> None:
+        for _ in range(min(_WAKES_MAX, len(self._waking))):
+            self._waking.popitem(last=False)[0].set()
+        if self._waking:
+            asyncio.get_running_loop().call_soon(self._wake_some)
+
     def refresh(self) -> None:
         """Seals the changes so far, unless they have to wait for the end of a round."""
         if self.table.unsealed and not self._is_pacing:
@@ -107,9 +126,9 @@ class Rounds:
             for first in range(0, len(readers), AT_ONCE):
                 batch, began = readers[first : first + AT_ONCE], loop.time()
                 for wake in batch:
-                    wake.set()
+                    self.wake(wake)
                 if self._is_pacing:
-                    # The outboxes write in the next turn, and that time counts.
+                    # The outboxes write in the next turns, and that time counts.
                     await asyncio.sleep(began + len(batch) * AGENT_SECONDS - loop.time())
             self._is_pacing = False
             if not self.table.unsealed:

@@ -1,26 +1,17 @@
 """Makes the ConfigMaps that carry ClusterTrustBundles to nodes: see orchestra.objects.pods.trust_bundles."""
 
-from collections.abc import Iterable, Iterator
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE, POD, ApiObject
+from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE, ApiObject
 from orchestra.objects.pods import trust_bundles
-from orchestra.objects.pods.trust_bundles import certificates_in, config_name, projected_bundles
+from orchestra.objects.pods.trust_bundles import certificates_in, config_name
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import core, meta
 from orchestra.store.informer import Informers
 
 _BY_SIGNER: Final = "signer"
-# Index of bound pods by the bundles and the signers that they name.
-_BY_BUNDLE: Final = "trust-bundle"
 _CACHED_MAX: Final = 32
-
-
-def _named_by(pod: ApiObject) -> Iterable[str]:
-    return (
-        sorted({each.name or each.signerName for each in projected_bundles(pod)}) if pod.spec.nodeName else ()
-    )
 
 
 class TrustBundles:
@@ -32,27 +23,22 @@ class TrustBundles:
     def __init__(self, informers: Informers) -> None:
         self.informer = informers.of(CLUSTER_TRUST_BUNDLE)
         self.informer.add_index(_BY_SIGNER, lambda bundle: (bundle.spec.signerName,))
-        self._pods = informers.of(POD)
-        self._pods.add_index(_BY_BUNDLE, _named_by, sparse=True)
         # The data is cached by the ConfigMap's name, because all pods of a workload ask for the same.
         self._cached: dict[str, dict[str, str]] = {}
 
-    def changed(self, bundle: ApiObject) -> list[ApiObject]:
-        """Clears the cache, and returns the pods that a change of this bundle may affect."""
+    def changed(self) -> None:
+        """Clears the cache."""
         self._cached.clear()
-        names = filter(None, (bundle.metadata.name, bundle.spec.signerName))
-        return [pod for name in names for pod in self._pods.by_index(_BY_BUNDLE, name)]
 
-    def configs_of(self, pod: ApiObject) -> Iterator[core.ConfigMap]:
-        """Yields a ConfigMap for each distinct clusterTrustBundle projection of a pod."""
-        for name, wanted in {config_name(each): each for each in projected_bundles(pod)}.items():
-            namespace = pod.metadata.namespace
-            if name not in self._cached:
-                if len(self._cached) >= _CACHED_MAX:
-                    self._cached.clear()
-                self._cached[name] = self._data(wanted)
-            metadata = meta.ObjectMeta(namespace=namespace, name=name, uid=f"{namespace}/{name}")
-            yield core.ConfigMap(metadata=metadata, data=self._cached[name])
+    def config_of(self, namespace: str, wanted: core.ClusterTrustBundleProjection) -> core.ConfigMap:
+        """Returns the ConfigMap of a projection, for the pods of a namespace."""
+        name = config_name(wanted)
+        if name not in self._cached:
+            if len(self._cached) >= _CACHED_MAX:
+                self._cached.clear()
+            self._cached[name] = self._data(wanted)
+        metadata = meta.ObjectMeta(namespace=namespace, name=name, uid=f"{namespace}/{name}")
+        return core.ConfigMap(metadata=metadata, data=self._cached[name])
 
     def _data(self, wanted: core.ClusterTrustBundleProjection) -> dict[str, str]:
         try:

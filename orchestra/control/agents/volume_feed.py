@@ -1,5 +1,6 @@
 """Sends each agent the persistent volumes that its node holds, and the claims and volumes of its pods."""
 
+from collections import Counter
 from collections.abc import Callable, Hashable
 
 from orchestra.control.agents.outbox import order
@@ -8,7 +9,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME, ApiObject, kind_of
 from orchestra.objects.volumes import holders
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
 from orchestra.pb import core
-from orchestra.store.informer import BY_NODE, Informers
+from orchestra.store.informer import Informers
 from orchestra.store.volume_caches import VolumeCaches
 
 _BY_HOLDER = "holder"
@@ -22,20 +23,18 @@ class VolumeFeed:
         self._caches = VolumeCaches(informers)
         self._caches.volumes.add_index(_BY_HOLDER, holders)
         self.informers = (self._caches.claims, self._caches.volumes)
+        # By node: how many of its pods use each claim.
+        self._claims: dict[str, Counter[str]] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
         """Subscribes to the informers, and returns the functions that unsubscribe."""
-        return [
-            *(informer.subscribe(self._changed) for informer in self.informers),
-            self._caches.pods.subscribe(self._pod_changed),
-        ]
+        return [informer.subscribe(self._changed) for informer in self.informers]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
         """The orders for a newly connected agent."""
         found = self._caches.volumes.by_index(_BY_HOLDER, node)
-        for pod in self._caches.pods.by_index(BY_NODE, node):
-            for _, key in sorted(_uses(pod)):
-                found += self._behind(key)
+        for key in self._claims.get(node, ()):
+            found += self._behind(key)
         return {_key(obj): order(obj) for obj in found}
 
     def _behind(self, key: str) -> list[ApiObject]:
@@ -56,10 +55,17 @@ class VolumeFeed:
         for node in sorted(audience):
             self._send(node, new, removed=False)
 
-    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is not None and new is not None and old.spec == new.spec:
-            return
-        for node, key in sorted(_uses(old) ^ _uses(new)):
+    def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        """Sends a node the claims and volumes of a pod, or removes those that it needs no more."""
+        before = _uses(old) if old is not None and old.spec.nodeName in self._claims else set()
+        after = _uses(new)
+        for node, key in sorted(before ^ after):
+            claims = self._claims.setdefault(node, Counter())
+            claims[key] += 1 if (node, key) in after else -1
+            if not claims[key]:
+                del claims[key]
+            if not claims:
+                del self._claims[node]
             for obj in self._behind(key):
                 self._send(node, obj, removed=node not in self._audience(obj))
 
