@@ -96,6 +96,8 @@ def _steps(request: pb.TxnRequest) -> Iterator[Attributes | None]:
             yield right_to("get", op.request_range.key, op.request_range.range_end)
         elif which == "request_txn":
             yield from _steps(op.request_txn)
+        elif which == "request_put" and not (put := op.request_put).prev_kv:
+            yield right_to_overwrite("update", put.key)
         elif which is not None:
             write = getattr(op, which)
             if write.key.startswith(_RESERVED):

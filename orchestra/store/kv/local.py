@@ -189,8 +189,8 @@ class LocalStore:
 
 def reads_only(txn: Txn) -> bool:
     """Whether a transaction has no write in either branch, nested ones included."""
-    return all(
-        isinstance(op, Range) or (isinstance(op, Txn) and reads_only(op))
-        for branch in (txn.success, txn.failure)
-        for op in branch
-    )
+    for branch in (txn.success, txn.failure):
+        for op in branch:
+            if not (type(op) is Range or (type(op) is Txn and reads_only(op))):
+                return False
+    return True

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from operator import attrgetter
 from typing import cast
 
 from google.protobuf.message import DecodeError
@@ -84,14 +85,24 @@ _RESULTS = tuple(Result)
 _SORT_ORDERS = tuple(SortOrder)
 _SORT_TARGETS = tuple(SortTarget)
 _ALARMS = tuple(AlarmType)
+_RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if field.name != "key")
+_range_options = attrgetter(*_RANGE_OPTIONS)
+_ONE_KEY = _range_options(Range(b""))
+# A nested transaction up to this size is decoded once: all writes of a leader have the same guard.
+_SHARED_BYTES_MAX = 256
+# By result and target: these two fields of a Compare, and the tag of its key.
+_COMPARE_HEADS = [
+    [pb.Compare(result=result, target=target).SerializeToString() + b"\x1a" for target in Target]
+    for result in Result
+]
 
 
 def encode(command: Command) -> bytes:
     """A command as the data of a log entry."""
+    if isinstance(command, Txn):
+        return _field(b"\x0a", _encoded_txn(command))
     message = pb.Command()
     match command:
-        case Txn():
-            _fill_txn(message.txn, command)
         case LeaseGrant():
             message.lease_grant.lease = command.lease
             message.lease_grant.ttl_seconds = command.ttl_seconds
@@ -187,85 +198,71 @@ def decode_alarm(message: pb.Alarm) -> AlarmMember:
     return AlarmMember(message.member, _ALARMS[message.alarm])
 
 
-def _fill_txn(message: pb.Txn, txn: Txn) -> None:
-    # Or an empty transaction would encode as no command at all.
-    message.SetInParent()
-    for compare in txn.compare:
-        _add_compare(message, compare)
+# Transactions are nearly all commands. Joining their fields costs half as much as filling in messages.
+
+
+def _field(tag: bytes, data: bytes) -> bytes:
+    return tag + varint(len(data)) + data
+
+
+def _encoded_txn(txn: Txn) -> bytes:
+    parts = [_encoded_compare(compare) for compare in txn.compare]
+    packed = b""
     if len(txn.success) > 1 and all(map(_is_plain_put, txn.success)):
-        _fill_puts(message.puts, cast(Sequence[Put], txn.success))
+        packed = _field(b"\x22", _encoded_puts(cast(Sequence[Put], txn.success)))
     else:
         for op in txn.success:
-            _fill_op(message.success.add(), op)
+            parts.append(_field(b"\x12", _encoded_op(op)))
     for op in txn.failure:
-        _fill_op(message.failure.add(), op)
+        parts.append(_field(b"\x1a", _encoded_op(op)))
+    parts.append(packed)
+    return b"".join(parts)
 
 
-def _add_compare(message: pb.Txn, compare: Compare) -> None:
-    added = message.compare.add()
-    added.key = compare.key
-    added.target = compare.target
-    if compare.result:
-        added.result = compare.result
+def _encoded_compare(compare: Compare) -> bytes:
+    key, value = compare.key, compare.value
+    data = _COMPARE_HEADS[compare.result][compare.target] + varint(len(key)) + key
+    data += b"\x20" + varint(value) if isinstance(value, int) else _field(b"\x3a", value)
     if compare.range_end:
-        added.range_end = compare.range_end
-    if isinstance(compare.value, int):
-        added.number = compare.value
-    else:
-        added.value = compare.value
+        data += _field(b"\x82\x04", compare.range_end)
+    return b"\x0a" + varint(len(data)) + data
 
 
 def _is_plain_put(op: Op) -> bool:
     return type(op) is Put and not (op.prev_kv or op.ignore_value or op.ignore_lease)
 
 
-def _fill_puts(message: pb.Puts, puts: Sequence[Put]) -> None:
-    message.keys.extend([put.key for put in puts])
-    message.values.extend([put.value for put in puts])
+def _encoded_puts(puts: Sequence[Put]) -> bytes:
+    message = pb.Puts(keys=[put.key for put in puts], values=[put.value for put in puts])
     leases = [put.lease for put in puts]
     if any(leases):
         message.leases.extend(leases)
+    return message.SerializeToString()
 
 
-def _fill_op(message: pb.Op, op: Op) -> None:
-    if type(op) is Put:
-        put = message.put
-        put.key = op.key
-        put.value = op.value
-        if op.lease:
-            put.lease = op.lease
-        if op.prev_kv:
-            put.prev_kv = True
-        if op.ignore_value:
-            put.ignore_value = True
-        if op.ignore_lease:
-            put.ignore_lease = True
-    elif type(op) is Range and op == Range(op.key):
+def _encoded_op(op: Op) -> bytes:
+    if isinstance(op, Put):
+        key, value = op.key, op.value
+        data = b"".join((b"\x0a", varint(len(key)), key, b"\x12", varint(len(value)), value))
+        if op.lease or op.prev_kv or op.ignore_value or op.ignore_lease:
+            data += _put_options(op.lease, op.prev_kv, op.ignore_value, op.ignore_lease)
+        return _field(b"\x12", data)
+    if isinstance(op, Txn):
+        return _field(b"\x22", _encoded_txn(op))
+    if isinstance(op, DeleteRange):
+        delete = pb.DeleteRange(key=op.key, range_end=op.range_end, prev_kv=op.prev_kv)
+        return _field(b"\x1a", delete.SerializeToString())
+    if _range_options(op) == _ONE_KEY:
         # Every write of an object has such a read, for the case that it fails.
-        message.range.key = op.key
-    elif isinstance(op, Range):
-        message.range.CopyFrom(
-            pb.Range(
-                key=op.key,
-                range_end=op.range_end,
-                limit=op.limit,
-                revision=op.revision,
-                sort_order=op.sort_order,
-                sort_target=op.sort_target,
-                keys_only=op.keys_only,
-                count_only=op.count_only,
-                min_mod_revision=op.min_mod_revision,
-                max_mod_revision=op.max_mod_revision,
-                min_create_revision=op.min_create_revision,
-                max_create_revision=op.max_create_revision,
-            )
-        )
-    elif isinstance(op, DeleteRange):
-        message.delete_range.key = op.key
-        message.delete_range.range_end = op.range_end
-        message.delete_range.prev_kv = op.prev_kv
-    elif isinstance(op, Txn):
-        _fill_txn(message.txn, op)
+        return _field(b"\x0a", _field(b"\x0a", op.key))
+    options = dict(zip(_RANGE_OPTIONS, _range_options(op), strict=True))
+    return _field(b"\x0a", pb.Range(key=op.key, **options).SerializeToString())
+
+
+@lru_cache(64)
+def _put_options(lease: int, prev_kv: bool, ignore_value: bool, ignore_lease: bool) -> bytes:
+    put = pb.Put(lease=lease, prev_kv=prev_kv, ignore_value=ignore_value, ignore_lease=ignore_lease)
+    return put.SerializeToString()
 
 
 def _txn(message: pb.Txn) -> Txn:
@@ -289,6 +286,8 @@ def _compare(message: pb.Compare) -> Compare:
 
 
 def _range(message: pb.Range) -> Range:
+    if len(message.ListFields()) == 1 and (key := message.key):
+        return Range(key)
     key = message.key
     # Nearly always it has only a short key, which takes two bytes more than its length.
     if key and message.ByteSize() == len(key) + 2:
@@ -320,5 +319,12 @@ def _op(message: pb.Op) -> Op:
         delete = message.delete_range
         return DeleteRange(delete.key, delete.range_end, delete.prev_kv)
     if which == "txn":
-        return _txn(message.txn)
+        nested = message.txn
+        data = nested.SerializeToString()
+        return _shared_txn(data) if len(data) <= _SHARED_BYTES_MAX else _txn(nested)
     raise ValueError("this version does not know the type of an operation")
+
+
+@lru_cache(16)
+def _shared_txn(data: bytes) -> Txn:
+    return _txn(pb.Txn.FromString(data))

@@ -89,6 +89,8 @@ class MemberElection:
         self._term: MemberTerm | None = None
         self._leader: Leader | None = None
         self._key: KeyValue | None = None
+        # The master that the key names.
+        self._named: Leader | None = None
         self._changes: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._task: asyncio.Task[None] | None = None
         self._closed: str | None = None
@@ -133,7 +135,9 @@ class MemberElection:
             term.end()
             self._term = None
             self.notify()
-        named = decode_leader(key.value) if key is not None else None
+        if key is not self._key:
+            self._named = decode_leader(key.value) if key is not None else None
+        named = self._named
         leader = named if named is not None and named.name == position.leader_name else None
         if leader != self._leader or key is not self._key:
             self._leader, self._key = leader, key

@@ -1,10 +1,12 @@
 """What can be read of a running member: its identity, its leader, its fellows and their problems."""
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
+from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.applier import Applier
 from orchestra.store.replication.conditions import Condition, catching_up, slow_disk
 from orchestra.store.replication.disk_pace import DiskPace
@@ -14,6 +16,12 @@ from orchestra.store.replication.membership import Membership, decode
 from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.snapshots import SnapshotTaker
 from orchestra.store.replication.status import MemberStatus
+
+
+# A follower asks after each batch of writes.
+@lru_cache(16)
+def _name_in(configuration: Configuration, member: int) -> str:
+    return next((each.name for each in decode(configuration) if each.id == member), "")
 
 
 class MemberView:
@@ -73,7 +81,7 @@ class MemberView:
         leader = self.core.leader
         if leader == self._id:
             return self.name
-        return next((member.name for member in self.membership() if member.id == leader), "")
+        return _name_in(self.core.configuration, leader)
 
     @property
     def leading_term(self) -> int:
