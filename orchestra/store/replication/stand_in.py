@@ -7,7 +7,7 @@ off sends none, and one whose loop hangs sends them for STAND_IN_SECONDS only.
 
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
@@ -30,7 +30,7 @@ class StandIn:
     """The thread for one peer. It has a connection of its own, and only while it needs one."""
 
     def __init__(
-        self, way: Callable[[], tuple[str, Tls | None] | None], metadata: Sequence[tuple[str, str]]
+        self, way: Callable[[], tuple[str, Tls | None] | None], metadata: tuple[tuple[str, str], ...]
     ) -> None:
         """`way` is called by the thread, and returns how the open link reaches the peer, or None."""
         self._way = way

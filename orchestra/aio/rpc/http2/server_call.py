@@ -120,9 +120,9 @@ class ServerCall:
     def dropped(self) -> None:
         """The caller has cancelled the call or disconnected."""
         if not self._closed:
-            self._close()
             if self.task is not None:
                 self.task.cancel()
+            self._close()
 
     def has_room(self) -> None:
         """What write() waits for has been sent."""
@@ -131,17 +131,18 @@ class ServerCall:
 
     def fail(self, code: Code, details: str) -> None:
         """Ends the call with an error, whatever its handler does."""
+        task = self.task
         self._finish(code, details, ())
-        if self.task is not None:
-            self.task.cancel()
+        if task is not None:
+            task.cancel()
 
     def _expire(self) -> None:
         self.fail(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")
 
     def _close(self) -> None:
         self._closed = True
-        # Without this cycle, the call's memory is freed at once.
-        self.stream.owner = None
+        # Without these cycles, the call's memory is freed at once. A task's context holds its call.
+        self.stream.owner = self.task = None
         if self._deadline is not None:
             self._deadline.cancel()
         if self._waiter is not None or self._room is not None:

@@ -89,6 +89,8 @@ class WebCall(Request):
             log.error("internal error in a request", error, request=self.target[:200])
         finally:
             self.abort()
+            # The task's context holds this request, which would make a cycle.
+            self.task = None
 
     def _finish(self, reply: Reply | None) -> None:
         sender, stream = self._link.sender, self._stream
