@@ -1,4 +1,4 @@
-"""`orchestra cp` to and from a container."""
+"""`orchestra cp` to and from a container, and `orchestra exec` as a process."""
 
 import asyncio
 import io
@@ -14,6 +14,7 @@ import pytest_asyncio
 from orchestra.cli.main import run as orchestra
 from tests.integration.clusters import cluster_of
 from tests.integration.test_pod_streams import run
+from tests.integration.test_short_reads import orchestra as process
 from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS
 
@@ -159,3 +160,18 @@ async def test_blocked_copy_can_be_interrupted(server: str, tmp_path: Path) -> N
         process.send_signal(signal.SIGINT)
         assert await process.wait() == 130
     os.close(reader)
+
+
+async def test_exec_runs_once_and_without_an_event_loop(server: str) -> None:
+    script = "echo ran >>/srv/in/runs; cat /srv/in/runs; echo wrong >&2; exit 3"
+    then = "assert 'asyncio' not in sys.modules"
+    assert await process("exec", "-s", server, "box", "--", "sh", "-c", script, then=then) == (
+        3, "ran\n", "wrong\ncommand terminated with exit code 3\n",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("line", ["box -- nothing", "nobox -- true", "box -c none -- true"])
+async def test_exec_fails_alike_with_and_without_an_event_loop(server: str, line: str) -> None:
+    words, err = ["exec", "-s", server, *line.split()], io.StringIO()
+    assert await orchestra(words, err=err) == 1
+    assert await process(*words) == (1, "", err.getvalue())

@@ -124,6 +124,8 @@ class PodTokens:
             self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
+        # The pod first asks for its sandbox, so that the spawner works while the files are written.
+        await asyncio.sleep(0)
         while True:
             try:
                 await self.refresh()

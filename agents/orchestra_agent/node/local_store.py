@@ -273,7 +273,7 @@ class LocalStore:
                 del self._written[name]
             else:
                 stored = sealed_configs.sealed(content, self._folder.parent) if name in _SEALED else content
-                replace_file(self._disk, self._folder / name, stored)
+                replace_file(self._disk, self._folder / name, stored, is_last=False)
                 self._written[name] = content
-        # So that deleted files stay deleted after a power cut.
+        # So that new files stay, and deleted ones stay deleted, after a power cut.
         self._disk.sync_directory(self._folder)

@@ -150,6 +150,7 @@ def container_spec(
     directory = container.workingDir or default
     if not directory:
         directory = str(context.directory.work(container.name))
+        os.makedirs(directory, exist_ok=True)
         if security.user is not None and os.geteuid() == 0:
             os.chown(directory, security.user, -1 if security.group is None else security.group)
         # Mounted, because the agent's data directory is hidden from containers.

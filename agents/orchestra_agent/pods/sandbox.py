@@ -88,7 +88,7 @@ class PodSandbox:
         """False when a volume is not ready; `volume_failed` has the reason then."""
         settings, runtime = self._context.settings, self._context.runtime
         # Here and not in the constructor: a full disk raises, and the machine retries.
-        self._directory.make(self.pod, work=not settings.working_directory, logs_in=settings.node_log_dir)
+        self._directory.make(self.pod, logs_in=settings.node_log_dir)
         if not await self._volumes.prepare(self._volume_failed):
             return False
         if not network.is_own and any(network.ports.values()):

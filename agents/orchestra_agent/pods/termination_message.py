@@ -21,7 +21,7 @@ _PATH_DEFAULT = "/dev/termination-log"
 
 def message_file(directory: PodDirectory, container: str, run: int) -> Path:
     """The file on the node of one run."""
-    return directory.path / "last-words" / container / str(run)
+    return directory.path / f"last-words/{container}/{run}"
 
 
 def make_message_file(
@@ -31,17 +31,20 @@ def make_message_file(
 
     Deletes the files of earlier runs. Raises: OSError.
     """
-    file = message_file(directory, container.name, run)
-    file.parent.mkdir(parents=True, exist_ok=True)
-    for name in os.listdir(file.parent):
-        os.unlink(file.parent / name)
-    file.touch()
-    file.chmod(0o666)
+    file = str(message_file(directory, container.name, run))
+    folder = os.path.dirname(file)
+    try:
+        os.makedirs(folder)
+    except FileExistsError:
+        for name in os.listdir(folder):
+            os.unlink(f"{folder}/{name}")
+    os.close(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC))
+    os.chmod(file, 0o666)
     if not mounted:
-        return str(file), ()
+        return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    return path, (VolumeMount(str(file), path, False, str(file)),)
+    return path, (VolumeMount(file, path, False, file),)
 
 
 def with_message(exit_: events.Exited, container: core.Container, directory: PodDirectory) -> events.Exited:

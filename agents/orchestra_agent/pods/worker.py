@@ -261,7 +261,7 @@ class PodWorker(Actor[Message]):
         plans = (ephemeral_plan(container) for container in pod.spec.ephemeralContainers)
         new = tuple(plan for plan in plans if self.state.container(plan.name) is None)
         if new:
-            self._directory.make(pod, work=not self._context.settings.working_directory)
+            self._directory.make(pod)
             self._carry_out(self._machine.step(events.ContainersAdded(new), self._now()))
         deadline_s = pod.spec.activeDeadlineSeconds
         if deadline_s != old.spec.activeDeadlineSeconds:

@@ -48,18 +48,19 @@ def write_files(root: Path, files: Mapping[str, File], group: int = -1) -> bool:
         _link(root, wanted)
         return False
     made = _new_directory(root)
+    directory = root / made
     try:
         for path, file in wanted.items():
-            _write(root / made, path, file, group)
-        _enter_group(root / made, group)
+            _write(directory, path, file, group)
+        _enter_group(directory, group)
     except OSError:
         # The disk may be full.
-        remove_tree(root / made)
+        remove_tree(directory)
         raise
     with contextlib.suppress(FileNotFoundError):
-        os.unlink(root / _NEXT)
-    os.symlink(made, root / _NEXT)
-    os.rename(root / _NEXT, root / _DATA)
+        os.unlink(f"{root}/{_NEXT}")
+    os.symlink(made, f"{root}/{_NEXT}")
+    os.rename(f"{root}/{_NEXT}", f"{root}/{_DATA}")
     _link(root, wanted)
     _remove_all_but(root, _DATA, made, current)
     return True
@@ -132,13 +133,17 @@ def _write(directory: Path, path: str, file: File, group: int) -> None:
             os.mkdir(folder, _DIRECTORY_MODE)
             _enter_group(folder, group)
     fd = os.open(
-        directory / path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600
+        f"{directory}/{path}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600
     )
-    with open(fd, "wb") as opened:
-        opened.write(file.data)
+    try:
+        left = memoryview(file.data)
+        while left:
+            left = left[os.write(fd, left) :]
         if group >= 0 or file.user >= 0:
             os.fchown(fd, file.user, group)
         os.fchmod(fd, file.mode)
+    finally:
+        os.close(fd)
 
 
 def _enter_group(folder: Path, group: int) -> None:
@@ -152,7 +157,7 @@ def _link(root: Path, wanted: Mapping[str, File]) -> None:
     tops = {path.split("/", 1)[0] for path in wanted}
     there = set(os.listdir(root))
     for name in tops - there:
-        os.symlink(f"{_DATA}/{name}", root / name)
+        os.symlink(f"{_DATA}/{name}", f"{root}/{name}")
     for name in there - tops:
         if not name.startswith(_RESERVED) and os.path.islink(root / name):
             os.unlink(root / name)

@@ -121,10 +121,10 @@ class PodDirectory:
         logs = DiskUse() if folder is None else disk_use(folder)
         return DiskUse(own.size + logs.size, own.files + logs.files)
 
-    def make(self, pod: core.Pod, *, work: bool, logs_in: Path | None = None) -> None:
-        """Makes all directories but those of volumes, where they are missing."""
-        self.path.parent.mkdir(mode=DATA_DIR_MODE, parents=True, exist_ok=True)
-        self.scratch.mkdir(parents=True, exist_ok=True)
+    def make(self, pod: core.Pod, *, logs_in: Path | None = None) -> None:
+        """Makes the directories of logs and writable layers, where they are missing."""
+        os.makedirs(os.path.dirname(self.path), DATA_DIR_MODE, exist_ok=True)
+        os.makedirs(self.scratch, exist_ok=True)
         if logs_in is not None:
             node_logs.publish(self.logs, logs_in, pod)
         if (folder := node_logs.published(self.logs)) is not None:
@@ -133,9 +133,7 @@ class PodDirectory:
         names = [container.name for container in (*pod.spec.initContainers, *pod.spec.containers)]
         names += [container.ephemeralContainerCommon.name for container in pod.spec.ephemeralContainers]
         for name in names:
-            self.log(name, 1).parent.mkdir(parents=True, exist_ok=True)
-            if work:
-                self.work(name).mkdir(parents=True, exist_ok=True)
+            os.makedirs(f"{self.path}/logs/{name}", exist_ok=True)
 
     def remove(self) -> None:
         """Removes everything, as far as this user may."""

@@ -185,8 +185,11 @@ class _SystemLock:
         os.close(self._descriptor)
 
 
-def replace_file(disk: Disk, path: Path, data: bytes) -> None:
-    """Writes a file atomically and durably: after a crash it has the old content or the new one."""
+def replace_file(disk: Disk, path: Path, data: bytes, *, is_last: bool = True) -> None:
+    """Writes a file atomically and durably: after a crash it has the old content or the new one.
+
+    Without `is_last` the caller replaces more files there, and then syncs their directory itself.
+    """
     unfinished = path.with_name(path.name + ".tmp")
     file = disk.create(unfinished)
     try:
@@ -195,4 +198,5 @@ def replace_file(disk: Disk, path: Path, data: bytes) -> None:
     finally:
         file.close()
     disk.rename(unfinished, path)
-    disk.sync_directory(path.parent)
+    if is_last:
+        disk.sync_directory(path.parent)

@@ -25,7 +25,7 @@ def pod(sub_path: str = "") -> core.Pod:
 @pytest.fixture
 def place(tmp_path: Path) -> PodDirectory:
     found = PodDirectory.of(tmp_path, pod())
-    found.make(pod(), work=True)
+    found.make(pod())
     provide_empty_dir(core.EmptyDirVolumeSource(), found.volume("data"))
     return found
 

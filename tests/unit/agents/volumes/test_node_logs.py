@@ -10,7 +10,7 @@ def started(tmp_path, uid: str, name: str = "web") -> PodDirectory:
     metadata = meta.ObjectMeta(name=name, namespace="default", uid=uid)
     pod = core.Pod(metadata=metadata, spec=core.PodSpec(containers=[core.Container(name="c")]))
     directory = PodDirectory.of(tmp_path / "data", pod)
-    directory.make(pod, work=False, logs_in=tmp_path / "log")
+    directory.make(pod, logs_in=tmp_path / "log")
     directory.log("c", 1).write_text(uid)
     directory.name_log("c", 1, uid)
     return directory

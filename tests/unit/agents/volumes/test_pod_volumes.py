@@ -37,7 +37,7 @@ def say(configs: Configs, text: str, *, removed: bool = False) -> None:
 def volumes_of(tmp_path: Path, found: core.Pod, configs: Configs) -> tuple[PodVolumes, Path]:
     """A pod's volumes, refreshed after each change, and the file of its ConfigMap."""
     place = PodDirectory.of(tmp_path, found)
-    place.make(found, work=False)
+    place.make(found)
     volumes = PodVolumes(found, place, NODE, configs)
     return volumes, place.volume("v") / "text"
 
