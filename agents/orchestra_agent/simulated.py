@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 CAPACITY: Mapping[str, str] = {"cpu": "32", "memory": "128Gi", "pods": "250"}
 # Agents that connect at the same time. With all at once, benchmarks would measure handshakes.
-_DIAL_AT_ONCE = 50
+_DIAL_AT_ONCE = 10
 _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
