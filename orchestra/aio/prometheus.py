@@ -10,7 +10,7 @@ import contextlib
 import os
 import resource
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import OrchestraError
@@ -66,7 +66,7 @@ class Metrics:
 
     def text(self) -> str:
         """Returns all samples in the text format."""
-        return "".join(f"{line}\n" for lines in self.families.values() for line in lines)
+        return "\n".join([*chain.from_iterable(self.families.values()), ""])
 
 
 def add_process_metrics(metrics: Metrics) -> None:

@@ -2,7 +2,7 @@
 
 All tasks of a loop share one allowance for each turn. A task calls `give_way` between two small steps, and
 waits there for a later turn once the allowance is spent. Caches have a second allowance, because all other
-work depends on them.
+work depends on them, and long answers to calls have a third.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ _allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[_Allowance
 
 def _of_loop() -> tuple[_Allowance, ...]:
     loop = asyncio.get_running_loop()
-    return _allowances.get(loop) or _allowances.setdefault(loop, (_Allowance(), _Allowance()))
+    return _allowances.get(loop) or _allowances.setdefault(loop, (_Allowance(), _Allowance(), _Allowance()))
 
 
 def slice_by_time() -> None:
@@ -73,9 +73,12 @@ def slice_by_time() -> None:
         allowance.is_timed = True
 
 
-async def give_way(*, for_cache: bool = False) -> None:
-    """Returns when the caller may take a small step, which is at once while this turn has room for it."""
-    allowance = _of_loop()[for_cache]
+async def give_way(*, for_cache: bool = False, for_answer: bool = False) -> None:
+    """Returns when the caller may take a small step, which is at once while this turn has room for it.
+
+    Long answers to calls have an allowance of their own, so that they do not wait in line with controllers.
+    """
+    allowance = _of_loop()[2 if for_answer else for_cache]
     line: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = allowance.waiting
     while not allowance.take_step():
         waiter = asyncio.get_running_loop().create_future()

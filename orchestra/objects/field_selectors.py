@@ -20,13 +20,15 @@ class _Reader(NamedTuple):
     read: Callable[[Any], tuple[str, ...]]
     # Whether the value is a string that the stored object contains as it is.
     is_stored: bool = False
+    # The one field of the stored object on which the value depends, if there is such a field.
+    steps: tuple[str, ...] = ()
 
 
 # What Kubernetes selects by a name that is not the path of one value, by kind and name.
 _DERIVED: Final = {
     ("Event", "source"): _Reader(lambda event: (event.source.component or event.reportingComponent,)),
     ("Job", "status.successful"): _Reader(lambda job: (str(job.status.succeeded),)),
-    ("Pod", "spec.host"): _Reader(lambda pod: (pod.spec.nodeName,), is_stored=True),
+    ("Pod", "spec.host"): _Reader(lambda pod: (pod.spec.nodeName,), True, ("spec", "nodeName")),
     # Kubernetes accepts this name, and gives it no value.
     ("Pod", "status.podIPs"): _Reader(lambda _: ("",)),
 }
@@ -92,6 +94,12 @@ class FieldSelector:
         return [
             one.value for one in self.requirements if _reader(kind, one.path).is_stored and not one.negated
         ]
+
+    def stored_fields(self, message_type: type[Message]) -> list[tuple[str, ...]] | None:
+        """The paths of the stored fields that decide a match, or None if something else does too."""
+        kind: Any = message_type
+        paths = [_reader(kind, one.path).steps for one in self.requirements]
+        return paths if all(paths) else None
 
     def __str__(self) -> str:
         return ",".join(map(str, self.requirements))
@@ -210,7 +218,9 @@ def _reading(steps: tuple[str, ...], field: Field) -> _Reader:
             return unset
         return (("true" if value else "false") if isinstance(value, bool) else str(value),)
 
-    return _Reader(read, shape is Shape.STRING and steps != ("metadata", "resourceVersion"))
+    if steps == ("metadata", "resourceVersion"):
+        return _Reader(read)
+    return _Reader(read, shape is Shape.STRING, steps)
 
 
 def _no_field(message_type: type[Message], path: str, why: str) -> BadRequest:

@@ -3,6 +3,9 @@
 Names are those of kube-state-metrics, etcd and gRPC's libraries where they mean the same.
 """
 
+from collections.abc import AsyncIterator
+from typing import Final
+
 from orchestra.aio.prometheus import Metrics, add_process_metrics
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -15,6 +18,9 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
+
+# Each pod has six series. Those of 150,000 pods would be 100 MB for each scrape.
+POD_SERIES_MAX: Final = 10_000
 
 
 async def master_metrics(
@@ -84,12 +90,17 @@ async def _add_counts(figures: Metrics, objects: ObjectStore) -> None:
 async def _add_states(figures: Metrics, informers: Informers, revision: int) -> None:
     """The states of pods, nodes and deployments, from the informers' caches."""
 
-    async def cached(kind: Kind) -> list[ApiObject]:
+    async def cached(kind: Kind) -> AsyncIterator[ApiObject]:
         informer = informers.of(kind)
         await informer.wait_revision(revision)
-        return informer.list()
+        if kind is not POD or len(informer) <= POD_SERIES_MAX:
+            async for obj in informer.each():
+                yield obj
+        else:
+            why = f"Set while there are more than {POD_SERIES_MAX} pods, which then have no series."
+            figures.gauge("orchestra_pod_series_omitted", why, 1)
 
-    for pod in await cached(POD):
+    async for pod in cached(POD):
         labels = {"namespace": pod.metadata.namespace, "pod": pod.metadata.name}
         for phase in PHASES:
             is_phase = int(pod.status.phase == phase)
@@ -104,7 +115,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
                 **labels,
                 container=container.name,
             )
-    for node in await cached(NODE):
+    async for node in cached(NODE):
         for condition in node.status.conditions:
             labels = {"node": node.metadata.name, "condition": condition.type}
             for status in ("true", "false", "unknown"):
@@ -112,7 +123,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
                 figures.gauge(
                     "kube_node_status_condition", "The node's condition.", is_status, **labels, status=status
                 )
-    for deployment in await cached(DEPLOYMENT):
+    async for deployment in cached(DEPLOYMENT):
         labels = {"namespace": deployment.metadata.namespace, "deployment": deployment.metadata.name}
         wanted, available = deployment.spec.replicas, deployment.status.availableReplicas
         figures.gauge("kube_deployment_spec_replicas", "Replicas wanted.", wanted, **labels)

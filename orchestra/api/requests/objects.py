@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, cast
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import BadRequest, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.kinds import SECRET, ApiObject, Kind
@@ -52,7 +53,7 @@ async def page_within(
     limit = min(limit or LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX)
     while True:
         page = await objects.list_encoded(kind, namespace, limit=limit, **selection)
-        fitting = _fitting(page.items, bytes_max)
+        fitting = await _fitting(page.items, bytes_max)
         if len(fitting) == len(page.items):
             return replace(page, items=fitting)
         # Rare: large objects, of which fewer fit. List again, for a continue token that matches the last one
@@ -60,7 +61,7 @@ async def page_within(
         limit = max(1, len(fitting))
 
 
-def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
+async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
     """Returns the first items, as many as fit into one response."""
     fitting, size = [], 0
     for item in items:
@@ -68,6 +69,8 @@ def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
         if size > bytes_max:
             break
         fitting.append(item)
+        if not len(fitting) % 64:
+            await give_way(for_answer=True)
     return fitting
 
 

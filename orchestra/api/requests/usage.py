@@ -1,16 +1,18 @@
 """What nodes and pods use, as their agents measure it, for both doors."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.slices import give_way
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.objects import selectors
 from orchestra.api.requests.pod_streams import session_of
 from orchestra.base.errors import Unavailable
+from orchestra.base.steps import batches
 from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE, POD, ApiObject, Kind
 from orchestra.objects.network.proxy_targets import parse_target
@@ -20,6 +22,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.objects import ObjectStore
 
 _SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
+# So many agents are asked for their pods at once. Each may take a second to measure.
+_ASKED_AT_ONCE: Final = 500
 
 
 class Usage:
@@ -42,8 +46,8 @@ class Usage:
         hub = self._hub()
         if hub is None:
             return metrics.NodesResponse.FromString(await self._forward("Nodes", request, context))
-        nodes = await self._find(NODE, "", request.name, request.label_selector)
-        return metrics.NodesResponse(nodes=[_node_usage(hub, node) for node in nodes])
+        nodes = self._find(NODE, "", request.name, request.label_selector)
+        return metrics.NodesResponse(nodes=[_node_usage(hub, node) async for node in nodes])
 
     async def Pods(
         self, request: metrics.PodsRequest, context: Context | None = None
@@ -52,21 +56,30 @@ class Usage:
         hub = self._hub()
         if hub is None:
             return metrics.PodsResponse.FromString(await self._forward("Pods", request, context))
-        pods = await self._find(
+        pods = self._find(
             POD, request.namespace, request.name, request.label_selector, request.field_selector
         )
-        running = {pod.metadata.uid: pod for pod in pods if pod.status.phase == "Running"}
-        nodes = sorted({pod.spec.nodeName for pod in running.values()})
+        # The names and labels of each running pod, as an encoded PodUsage. Decoded pods are too large.
+        running: dict[str, bytes] = {}
+        hosts: set[str] = set()
+        async for pod in pods:
+            if pod.status.phase == "Running":
+                its = pod.metadata
+                named = metrics.PodUsage(namespace=its.namespace, name=its.name, labels=its.labels)
+                running[its.uid] = named.SerializeToString()
+                hosts.add(pod.spec.nodeName)
+        nodes = sorted(hosts)
         sessions = {node: session for node in nodes if (session := hub.session(node)) is not None}
-        reports = await asyncio.gather(*(hub.usage_queries.ask(session) for session in sessions.values()))
+        reports = []
+        for batch in batches(sessions.values(), _ASKED_AT_ONCE):
+            reports += await asyncio.gather(*map(hub.usage_queries.ask, batch))
         report_of = dict(zip(sessions, reports, strict=True))
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
         for usage in (usage for report in reports if report is not None for usage in report.pods):
-            pod = running.get(usage.uid)
-            if pod is not None:
-                usage.namespace, usage.name = pod.metadata.namespace, pod.metadata.name
-                usage.labels.update(pod.metadata.labels)
+            await give_way(for_answer=True)
+            if usage.uid in running:
                 response.pods.append(usage)
+                response.pods[-1].MergeFromString(running[usage.uid])
         return response
 
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
@@ -93,13 +106,16 @@ class Usage:
 
     async def _find(
         self, kind: Kind, namespace: str, name: str, labels: str, fields: str = ""
-    ) -> list[ApiObject]:
-        """The named object, or all that match the selectors."""
+    ) -> AsyncIterator[ApiObject]:
+        """Yields the named object, or all that match the selectors."""
         if name:
-            return [await self._objects.get(kind, namespace, name)]
+            yield await self._objects.get(kind, namespace, name)
+            return
         by_labels, by_fields = selectors(kind, labels, fields)
-        page = await self._objects.list(kind, namespace, labels=by_labels, fields=by_fields)
-        return list(page.items)
+        page = await self._objects.list_encoded(kind, namespace, labels=by_labels, fields=by_fields)
+        for encoded in page.items:
+            yield kind.message.FromString(encoded)
+            await give_way(for_answer=True)
 
 
 def _node_usage(hub: AgentHub, node: core.Node) -> metrics.NodeUsage:

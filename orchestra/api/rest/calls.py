@@ -1,7 +1,6 @@
 """A route of the REST API, and one request as the route's handler sees it."""
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -9,7 +8,8 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Headers, Reply, Request
-from orchestra.aio.turns import aside_if
+from orchestra.aio.slices import give_way
+from orchestra.aio.turns import aside
 from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
@@ -31,6 +31,8 @@ SILENCE_SECONDS: Final = 60
 
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_PIECES: Final = 128
+# The first pieces of a body are made without a pause, so that a short one never waits.
+_UNPAUSED_PIECES: Final = 8
 _WARNING_CHARS_MAX: Final = 1024
 _WARNINGS_CHARS_MAX: Final = 16 << 10
 
@@ -229,10 +231,8 @@ class Call:
         is_long: a single piece may take long, so a thread makes them.
         """
         headers = (("content-type", media), *more)
-        held, take = None, partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
-        while (chunk := await aside_if(is_long, take, "encoding")) is not None:
-            if held is not None:
-                await asyncio.sleep(0)
+        held = None
+        async for chunk in _chunks_aside(pieces) if is_long else _chunks(pieces):
             if held:
                 if not self.request.has_begun:
                     await self.request.begin(200, (*headers, *self.own_headers()))
@@ -247,3 +247,24 @@ class Call:
         """Lets go of the request's body."""
         if self._body is not None:
             self._bodies.release(self._reader, self._body)
+
+
+async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
+    """Joins pieces to chunks, and gives way between two pieces. The last chunk may be empty."""
+    taken: list[bytes] = []
+    size = 0
+    for number, piece in enumerate(pieces):
+        taken.append(piece)
+        if (size := size + len(piece)) >= _CHUNK_BYTES:
+            yield b"".join(taken)
+            taken, size = [], 0
+        if number >= _UNPAUSED_PIECES:
+            await give_way(for_answer=True)
+    yield b"".join(taken)
+
+
+async def _chunks_aside(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
+    """Has a thread make the pieces and join them to chunks."""
+    take = partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
+    while (chunk := await aside(take, "encoding")) is not None:
+        yield chunk

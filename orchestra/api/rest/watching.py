@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.web import Request
+from orchestra.aio.slices import give_way
 from orchestra.aio.turns import aside
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, revision_of
@@ -172,7 +173,7 @@ class _Events:
 async def _write(request: Request, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            await asyncio.sleep(0)
+            await give_way(for_answer=True)
         await request.write(chunk, SILENCE_SECONDS)
 
 

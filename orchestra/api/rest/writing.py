@@ -3,6 +3,7 @@
 from typing import Final
 
 from orchestra.aio.rpc.web import Reply
+from orchestra.aio.slices import give_way
 from orchestra.api.requests.objects import shown_after_delete
 from orchestra.api.rest.bodies import SMALL_BYTES
 from orchestra.api.rest.calls import Call
@@ -35,6 +36,9 @@ RETURNED_BY_DELETE: Final = frozenset(
     "PersistentVolumeClaim Pod PodTemplate ResourceClaim ResourceClaimTemplate ResourceQuota ResourceSlice "
     "Service ServiceAccount StorageClass VolumeAttachment VolumeAttributesClass".split()
 )
+
+# The objects of a deleted collection are prepared for the answer in steps of this many.
+_SHOWN_AT_ONCE = 64
 
 
 class Writing:
@@ -133,13 +137,23 @@ class Writing:
         """Deletes what the selectors choose, and answers with those objects."""
         showing, kind = Showing(call, self._objects.clock, is_list=True), call.resource.stored
         how, options = write_options(call, "DeleteOptions"), await delete_options(call)
-        deleted: list[ApiObject] = []
+        # They are kept encoded, which takes a fifth of the memory.
+        items: list[bytes] = []
         revision = self._objects.store.revision
         await self._objects.delete_collection(
-            kind, call.target.namespace, options=options, how=how, deleted=deleted.append, **selection(call)
+            kind,
+            call.target.namespace,
+            options=options,
+            how=how,
+            deleted=lambda obj: items.append(obj.SerializeToString()),
+            **selection(call),
         )
-        shown = await self._objects.converted(deleted, call.resource) if showing.version else deleted
-        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
+        for first in range(0, len(items), _SHOWN_AT_ONCE):
+            await give_way(for_answer=True)
+            part = slice(first, first + _SHOWN_AT_ONCE)
+            deleted = [kind.message.FromString(each) for each in items[part]]
+            shown = await self._objects.converted(deleted, call.resource) if showing.version else deleted
+            items[part] = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
         return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 
     async def get_scale(self, call: Call) -> Reply:

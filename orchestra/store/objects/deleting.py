@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import meta
@@ -36,6 +37,11 @@ async def delete_matching(
     Bound: holds COLLECTION_PAGE objects, deletes COLLECTION_AT_ONCE at once.
     Raises: the first error of `delete`, after the deletions that run beside it have ended.
     """
+
+    async def delete_one(obj: ApiObject) -> None:
+        await give_way()
+        await delete(obj.metadata.namespace, obj.metadata.name)
+
     count, after = 0, None
     try:
         while True:
@@ -43,7 +49,7 @@ async def delete_matching(
             objects = await lister.decoded(wanted.kind, page.kvs)
             for first in range(0, len(objects), COLLECTION_AT_ONCE):
                 batch = objects[first : first + COLLECTION_AT_ONCE]
-                calls = (delete(obj.metadata.namespace, obj.metadata.name) for obj in batch)
+                calls = map(delete_one, batch)
                 for obj, outcome in zip(
                     batch, await asyncio.gather(*calls, return_exceptions=True), strict=True
                 ):

@@ -2,13 +2,25 @@
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import compress
+from typing import Final
 
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.slices import give_way
 from orchestra.base.varint import varint
+from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
 from orchestra.store.objects.encoding import Decoder
+
+# Fewer objects than this are simply decoded.
+EXCERPTS_FROM: Final = 16
+_STEP_KEYS: Final = 500
+_VERDICTS_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,14 +36,14 @@ class Filter:
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
     # Strings, as they are encoded, that every matching object contains.
-    _strings: tuple[bytes, ...] = field(init=False, compare=False)
+    strings: tuple[bytes, ...] = field(init=False, compare=False)
 
     def __post_init__(self) -> None:
         labels, fields = self.labels, self.fields
         everything = (labels is None or labels.everything) and (fields is None or fields.everything)
         object.__setattr__(self, "everything", everything and self.refine is None)
         texts = () if everything else (text.encode(errors="replace") for text in self._texts() if text)
-        object.__setattr__(self, "_strings", tuple(varint(len(text)) + text for text in texts))
+        object.__setattr__(self, "strings", tuple(varint(len(text)) + text for text in texts))
 
     def _texts(self) -> Iterator[str]:
         if self.fields is not None:
@@ -77,7 +89,61 @@ class Filter:
         """matches(), for a stored object. One that lacks a string which a selector demands is not decoded."""
         if self.everything:
             return True
-        for string in self._strings:
+        for string in self.strings:
             if string not in kv.value:
                 return False
         return self.matches(decoder.decode(self.kind, kv))
+
+
+class Sieve:
+    """Applies a Filter to the many stored objects of one list, and decodes almost none of them.
+
+    It drops those that lack a string which a selector demands. It cuts the others down to the fields that the
+    selectors read, in which most objects are alike, and judges each such excerpt once.
+    """
+
+    def __init__(self, wanted: Filter, decoder: Decoder) -> None:
+        self._wanted, self._decoder = wanted, decoder
+        self._verdicts: dict[bytes, bool] = {}
+
+    def selected(self, kvs: Sequence[KeyValue]) -> Sequence[KeyValue]:
+        """Returns the objects that the Filter selects. Raises: UnreadableObject."""
+        wanted = self._wanted
+        if wanted.labels is None and wanted.fields is None:
+            return kvs
+        for string in wanted.strings:
+            kvs = [kv for kv in kvs if string in kv.value]
+        if len(kvs) < EXCERPTS_FROM or self._cut is None:
+            return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
+        cut, verdicts = self._cut, self._verdicts
+        try:
+            excerpts = [cut(kv.value) for kv in kvs]
+            if len(verdicts) > _VERDICTS_MAX:
+                verdicts.clear()
+            for excerpt in set(excerpts).difference(verdicts):
+                verdicts[excerpt] = wanted.matches(wanted.kind.message.FromString(excerpt))
+        except DecodeError:
+            # This names the damaged object.
+            return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
+        return list(compress(kvs, map(verdicts.__getitem__, excerpts)))
+
+    @cached_property
+    def _cut(self) -> Callable[[bytes], bytes] | None:
+        wanted = self._wanted
+        paths = [] if wanted.fields is None else wanted.fields.stored_fields(wanted.kind.message)
+        if paths is None:
+            return None
+        if wanted.labels is not None:
+            paths.append(("metadata", "labels"))
+        return excerpter(wanted.kind.message, frozenset(paths))
+
+    async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
+        """Does what `selected` does, in slices. With a limit, it ends once it has at least that many."""
+        taken: list[KeyValue] = []
+        for first in range(0, len(kvs), _STEP_KEYS):
+            if first:
+                await give_way(for_answer=True)
+            taken += self.selected(kvs[first : first + _STEP_KEYS])
+            if 0 < limit <= len(taken):
+                break
+        return taken

@@ -5,18 +5,22 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token
 from orchestra.store.objects.encoding import Decoder, encoded, with_revision
-from orchestra.store.objects.filters import Filter
+from orchestra.store.objects.filters import Filter, Sieve
 from orchestra.store.objects.guarded_store import GuardedStore
 
 __all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
 
-# Objects decoded between two turns of the event loop.
+# A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
 CHUNK_KEYS = 500
+_CHUNK_KEYS_MAX = 16_000
+# So many objects are decoded in one step.
+_STEP_OBJECTS = 100
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it looks.
 FUTURE_SECONDS = 3.0
@@ -170,38 +174,34 @@ class Lister:
         """Reads a page in chunks, an unlimited list at once: a local store returns references, not copies."""
         taken: list[KeyValue] = []
         start, end, revision = at.start, wanted.keys()[1], max(at.revision, 0)
+        sieve, size = Sieve(wanted, self._decoder), CHUNK_KEYS
         while True:
-            keys = 0
-            if limit:
-                keys = min(CHUNK_KEYS, limit - len(taken)) if wanted.everything else CHUNK_KEYS
-            result = await self._store.range(Range(start, end, limit=keys, revision=revision))
+            keys = min(CHUNK_KEYS, limit - len(taken)) if wanted.everything else size
+            result = await self._store.range(Range(start, end, limit=keys if limit else 0, revision=revision))
             revision = revision or result.revision
             if wanted.everything:
                 taken.extend(result.kvs)
+            elif wanted.refine is None:
+                taken += await sieve.all_selected(result.kvs, max(0, limit - len(taken)))
             else:
-                await self._select(wanted, result.kvs, taken, limit)
+                taken += await wanted.refine(await sieve.all_selected(result.kvs))
             if limit and len(taken) >= limit:
                 return self._cut(wanted, taken[:limit], result, replace(at, revision=revision))
             if len(result.kvs) == result.count:
                 return RawPage(taken, revision, "", None)
+            is_first = start == at.start and at.revision == NEWEST
+            if (
+                is_first
+                and not wanted.everything
+                and wanted.refine is None
+                and len(taken) * 100 < len(result.kvs)
+            ):
+                # So few match that it reads all keys at once, since each read waits for the leader.
+                taken, revision, size = [], 0, 0
+                continue
             start = result.kvs[-1].key + b"\0"
-
-    async def _select(
-        self, wanted: Filter, kvs: Sequence[KeyValue], taken: list[KeyValue], limit: int
-    ) -> None:
-        """Adds the matching keys to `taken`, until it has at least `limit`."""
-        if wanted.refine is not None:
-            matching: list[KeyValue] = []
-            await self._select(replace(wanted, refine=None), kvs, matching, 0)
-            taken += await wanted.refine(matching)
-            return
-        for position, kv in enumerate(kvs, 1):
-            if wanted.selects(kv, self._decoder):
-                taken.append(kv)
-                if len(taken) == limit:
-                    return
-            if position % CHUNK_KEYS == 0:
-                await asyncio.sleep(0)
+            if wanted.refine is None:
+                size = min(4 * size, _CHUNK_KEYS_MAX)
 
     @staticmethod
     def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:
@@ -216,10 +216,10 @@ class Lister:
         """Decodes the objects of a page, in chunks between which other tasks run."""
         decode = self._decoder.decode
         objects: list[ApiObject] = []
-        for first in range(0, len(kvs), CHUNK_KEYS):
+        for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
-                await asyncio.sleep(0)
-            objects.extend(decode(kind, kv) for kv in kvs[first : first + CHUNK_KEYS])
+                await give_way(for_answer=True)
+            objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
 
 

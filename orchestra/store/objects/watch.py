@@ -12,7 +12,7 @@ from orchestra.store.objects.changes import BATCH_BYTES, Events, ObjectBatch, Ob
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.feeds import BOOKMARK_EVENTS, Cursor, Feeds
-from orchestra.store.objects.filters import Filter
+from orchestra.store.objects.filters import Filter, Sieve
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import CHUNK_KEYS, newest_revision, reach
 
@@ -99,17 +99,18 @@ class ObjectWatch:
             await reach(self._store, self._revision)
             await self._turn()
             result = await self._store.range(Range(*wanted.keys()))
-            self._revision, self._existing = result.revision, deque(result.kvs)
+            sieve = Sieve(wanted, self._events.decoder)
+            selected = result.kvs if wanted.everything else await sieve.all_selected(result.kvs)
+            self._revision, self._existing = result.revision, deque(selected)
             self._behind = self._feeds is not None
             return None
         events, weight = [], 0
         for _ in range(min(CHUNK_KEYS, len(kvs))):
-            if wanted.selects(kv := kvs.popleft(), self._events.decoder):
-                events.append(self._events.existing(wanted.kind, kv))
-                if (weight := weight + len(kv.value)) >= BATCH_BYTES:
-                    break
+            events.append(self._events.existing(wanted.kind, kv := kvs.popleft()))
+            if (weight := weight + len(kv.value)) >= BATCH_BYTES:
+                break
         self._initial = self._behind = bool(kvs)
-        return ObjectBatch(self._revision, events, initial_end=not kvs) if events or not kvs else None
+        return ObjectBatch(self._revision, events, initial_end=not kvs)
 
     async def _turn(self) -> None:
         if self._feeds is not None:
