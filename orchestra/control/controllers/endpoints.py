@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.pace import Pace
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,
@@ -30,7 +31,6 @@ from orchestra.control.controllers.plans.endpoints import (
     keeps_slices,
     pod_matters,
 )
-from orchestra.control.controllers.plans.pace import Pace
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
 from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.sleep.sleepers import Sleepers

@@ -91,19 +91,21 @@ class Tally:
         self.query, self.key = query, key
         self._nodes, self._within = nodes, within
         self.crowds: dict[_Crowd, None] = {}
+        # The crowds that may answer the query, and are not counted yet.
+        self.unread: list[_Crowd] = []
         # By the value of the topology key, for the domains that have any pod.
         self.counts: dict[str, int] = {}
-        self.refresh()
+        # While this is set, only the counts are right: the tally is new, or nodes have changed their domains.
+        self.is_stale = True
 
     def refresh(self) -> None:
-        """Makes the sets of nodes from the counts."""
-        # While this is set, nodes have changed their domains, and only the counts are right.
-        self.is_stale = False
+        """Makes the sets of nodes from the counts. Raises: Paused."""
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
             self._domains = self._nodes.divide(self.key, self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
+        self.is_stale = False
         vars(self).pop("domain_count", None)
         # The nodes of the domains that have any pod, by the count.
         self.levels: Levels = {}
@@ -275,25 +277,27 @@ class Census:
         return shape.owner == query.owner if query.owner else query.term in shape.rules.terms
 
     def tally(self, query: Query, key: str, within: NodeSet = EVERYWHERE) -> Tally:
-        """Returns the counts of a query by a topology key, of the pods on the nodes `within`."""
+        """Counts the pods of a query by a topology key, on the nodes `within`. Raises: Paused."""
         within = EVERYWHERE if within == self._nodes.all else within
         name = query, key, within
         tally = self._tallies.get(name)
         if tally is not None:
             self._tallies.move_to_end(name)
-            if tally.is_stale:
-                tally.refresh()
-            return tally
-        if len(self._tallies) >= TALLIES_KEPT:
-            self._drop(next(iter(self._tallies)))
-        tally = self._tallies[name] = Tally(self._nodes, query, key, within)
-        tags = query.tags()
-        self._tally_index.add(tally, tags)
-        for crowd in self._crowd_index.find(tags):
-            if self.answers(crowd.shape, query):
+        else:
+            if len(self._tallies) >= TALLIES_KEPT:
+                self._drop(next(iter(self._tallies)))
+            tally = self._tallies[name] = Tally(self._nodes, query, key, within)
+            self._tally_index.add(tally, query.tags())
+            tally.unread = list(self._crowd_index.find(query.tags()))[::-1]
+        while tally.unread:
+            crowd = tally.unread.pop()
+            if crowd.counts and self.answers(crowd.shape, query):
                 crowd.tallies[tally] = tally.crowds[crowd] = None
                 for node, count in crowd.counts.items():
                     tally.add(node, count)
+            self._nodes.effort.spend(8 + len(crowd.counts) // 2)
+        if tally.is_stale:
+            tally.refresh()
         return tally
 
     @property

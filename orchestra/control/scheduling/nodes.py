@@ -6,6 +6,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
+from orchestra.control.scheduling.effort import Effort
 from orchestra.control.scheduling.node_sets import ChangeLog, Levels, NodeSet, toggle
 from orchestra.control.scheduling.shape import PodShape, Taint
 from orchestra.objects.pods.network import gives_addresses, why_no_policies
@@ -123,6 +124,8 @@ class _Division:
     # The class of each node, by the node's number.
     values: list[Any]
     position: int
+    # The numbers of the nodes whose classes have yet to be found.
+    due: list[int]
 
 
 # Stands in `_Division.values` for a number that no node has.
@@ -139,6 +142,7 @@ class Nodes:
         self.all: NodeSet = 0
         # For each name of an image, the nodes that have it, by its size there.
         self.images: dict[str, Levels] = {}
+        self.effort = Effort()
         self._changes = ChangeLog()
         self._divisions: OrderedDict[Hashable, _Division] = OrderedDict()
 
@@ -184,27 +188,31 @@ class Nodes:
 
         `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it
         depends on. It is called once for each node, and later only for nodes that have changed.
+        Raises: Paused.
         """
         division, position = self._divisions.get(key), self._changes.position
         if division is not None:
             self._divisions.move_to_end(key)
-            if division.position == position:
+            if division.position == position and not division.due:
                 return division.classes
         changed = None if division is None else self._changes.since(division.position)
         if division is None or changed is None:
-            division = self._divisions[key] = _Division({}, [], position)
+            division = self._divisions[key] = _Division({}, [], position, [])
             if len(self._divisions) > DIVISIONS_KEPT:
                 self._divisions.popitem(last=False)
         division.position = position
         classes, values = division.classes, division.values
         values += [_ABSENT] * (len(self.by_number) - len(values))
-        for number in range(len(values)) if changed is None else changed:
+        division.due += reversed(range(len(values))) if changed is None else changed
+        while division.due:
+            number = division.due.pop()
             if values[number] is not _ABSENT:
                 toggle(classes, values[number], 1 << number)
                 values[number] = _ABSENT
             if (node := self.by_number[number]) is not None:
                 value = values[number] = class_of(node)
                 classes[value] = classes.get(value, 0) | node.bit
+                self.effort.spend(5)
         return classes
 
     def domains(self, label: str) -> dict[str | None, NodeSet]:

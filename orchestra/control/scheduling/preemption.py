@@ -6,11 +6,14 @@ Source: Kubernetes, "Pod Priority and Preemption".
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import islice
 
+from orchestra.base.steps import Steps, finish
 from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.node_sets import NodeSet
 from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.room import shortages
 from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.policies import budgets
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, policy
@@ -42,16 +45,26 @@ class Preemption:
 
 
 def occupant(
-    pod: core.Pod, shape: PodShape, of_namespace: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
+    pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
-    """Returns a pod as an occupant, with those budgets of its namespace that its eviction counts against."""
+    """Returns a pod as an occupant, with those of its budgets that its eviction counts against."""
     counting = [
         budget
-        for budget in of_namespace
-        if budgets.selected(budget, [pod])
-        and (budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod))
+        for budget in selecting
+        if budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod)
     ]
     return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
+
+
+def why_hopeless(view: ClusterView, shape: PodShape, node: NodeView) -> list[str]:
+    """Says why a node would not take a pod even without its pods of a lower priority. It reads no Pod."""
+    lower = [each for each in view.pods_on(node.name).values() if each.priority < shape.priority]
+    if not lower:
+        return ["no pod has a lower priority"]
+    trial = node.copy()
+    for each in lower:
+        trial.count_pod(each, -1)
+    return shortages(shape, trial)
 
 
 def choose(
@@ -62,7 +75,13 @@ def choose(
     `occupants` returns the pods of a lower priority on a node. The search begins with the node `first`. As in
     Kubernetes, all victims are on one node, even if a rule is about its whole zone.
     """
-    nodes = cycle.suited(shape)
+    return finish(choosing(cycle, shape, occupants, first, cycle.suited(shape)))
+
+
+def choosing(
+    cycle: Cycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str, nodes: NodeSet
+) -> Steps[Preemption | None]:
+    """Does what `choose` does among some suited nodes, in a step for each. The view must stay as it is."""
     for bar in cycle.bars(shape):
         # Evictions lift a rule only on a node that has some of the pods which it counts.
         nodes &= ~bar.nodes | (bar.tally.hosts() if bar.tally else 0)
@@ -71,8 +90,14 @@ def choose(
     large = (
         n for n in suited if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
     )
-    candidates = filter(None, (_on_node(cycle, shape, node, occupants(node.name)) for node in large))
-    return min(islice(candidates, CANDIDATES_MAX), key=_harm, default=None)
+    candidates = []
+    for node in large:
+        if (found := _on_node(cycle, shape, node, occupants(node.name))) is not None:
+            candidates.append(found)
+            if len(candidates) == CANDIDATES_MAX:
+                break
+        yield
+    return min(candidates, key=_harm, default=None)
 
 
 def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:

@@ -7,11 +7,15 @@ parked (no node fits: it is tried again when a change may help it, and after PAR
 import heapq
 from dataclasses import dataclass
 
+from orchestra.base.pace import Pace
 from orchestra.base.units import NS_PER_MS
 
 BACKOFF_INITIAL_MS = 50
 BACKOFF_LIMIT_MS = 10_000
 PARKED_LIMIT_MS = 300_000
+# Parked pods that a change only may have helped are tried at this rate, and so many seconds' worth at once.
+RETRIES_PER_SECOND = 200
+_BURST_SECONDS = 5
 
 
 @dataclass(slots=True)
@@ -25,6 +29,8 @@ class _Entry:
     due_ns: int = 0
     stamp: int = 0
     is_parked: bool = False
+    # Whether it waits for its turn among the pods that a change may have helped.
+    is_woken: bool = False
 
 
 class SchedulingQueue:
@@ -39,6 +45,11 @@ class SchedulingQueue:
         self._timed: list[tuple[int, str, int]] = []
         # The parked pods that any change of the cluster may help.
         self._parked: dict[str, None] = {}
+        # A heap of the woken pods: by priority, then in the order in which they were woken.
+        self._woken: list[tuple[int, int, _Entry]] = []
+        self._pace = Pace(RETRIES_PER_SECOND, _BURST_SECONDS)
+        # When the pace lets the next of them go on.
+        self._turn_ns = 0
         self._arrivals = 0
         self._stamps = 0
 
@@ -54,8 +65,21 @@ class SchedulingQueue:
 
     def remove(self, key: str) -> None:
         """Removes a pod that has a node or is gone."""
-        self._entries.pop(key, None)
+        if self._entries.pop(key, None) is None:
+            return
         self._parked.pop(key, None)
+        # On a master that follows, nothing pops the items of removed pods.
+        if len(self._active) > 2 * len(self._entries) + 64:
+            self._active = [item for item in self._active if self._is_current(*item[2:])]
+            heapq.heapify(self._active)
+
+    def _is_current(self, key: str, stamp: int) -> bool:
+        entry = self._entries.get(key)
+        return entry is not None and entry.stamp == stamp
+
+    def put_back(self, key: str) -> None:
+        """Undoes the `pop` of a pod."""
+        self._activate(self._entries[key])
 
     def rank(self, key: str) -> tuple[int, int]:
         """Returns a pod's place in the order of the queue. The lowest goes first."""
@@ -64,6 +88,7 @@ class SchedulingQueue:
 
     def pop(self, now_ns: int) -> str | None:
         """The next pod to schedule, None if none is due. remove() or failed() must follow."""
+        self._admit_woken(now_ns)
         while self._timed and self._timed[0][0] <= now_ns:
             _, key, stamp = heapq.heappop(self._timed)
             entry = self._entries.get(key)
@@ -105,15 +130,28 @@ class SchedulingQueue:
             self.retry_soon(key, now_ns)
 
     def retry_soon(self, key: str, now_ns: int) -> None:
-        """Activates a parked pod at the end of its back-off."""
+        """Activates a parked pod at the end of its back-off, or later if the pace demands it."""
         entry = self._entries.get(key)
-        if entry is None or not entry.is_parked:
-            return
-        if entry.until_ns <= now_ns:
-            self._activate(entry)
-        elif entry.due_ns > entry.until_ns:
-            self._restamp(entry)
-            self._wait(entry, entry.until_ns)
+        if entry is not None and entry.is_parked and not entry.is_woken:
+            entry.is_woken = True
+            self._stamps += 1
+            heapq.heappush(self._woken, (-entry.priority, self._stamps, entry))
+            self._admit_woken(now_ns)
+
+    def _admit_woken(self, now_ns: int) -> None:
+        while self._woken and self._turn_ns <= now_ns:
+            entry = heapq.heappop(self._woken)[2]
+            entry.is_woken = False
+            if not entry.is_parked or self._entries.get(entry.key) is not entry:
+                continue
+            if entry.until_ns <= now_ns:
+                self._activate(entry)
+            elif entry.due_ns > entry.until_ns:
+                self._restamp(entry)
+                self._wait(entry, entry.until_ns)
+            else:
+                continue
+            self._turn_ns = now_ns + self._pace.spend(now_ns)
 
     def retry(self, key: str) -> None:
         """Activates a parked pod at once, because something that it waits for has changed."""
@@ -123,13 +161,10 @@ class SchedulingQueue:
 
     def next_ns(self) -> int | None:
         """When the next pod is due, None if no pod waits for a time."""
-        while self._timed:
-            until, key, stamp = self._timed[0]
-            entry = self._entries.get(key)
-            if entry is not None and entry.stamp == stamp:
-                return until
+        while self._timed and not self._is_current(*self._timed[0][1:]):
             heapq.heappop(self._timed)
-        return None
+        times = [*(item[0] for item in self._timed[:1]), *([self._turn_ns] if self._woken else ())]
+        return min(times, default=None)
 
     def _restamp(self, entry: _Entry) -> None:
         """Invalidates the entry's items in the heaps, which have an older stamp."""

@@ -1,7 +1,8 @@
 """Finds nodes with room for a pod, and remembers the nodes that have none."""
 
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable, Iterable
+from functools import partial
 from typing import Final
 
 from orchestra.control.scheduling.node_sets import NodeSet
@@ -22,21 +23,53 @@ def shortages(shape: PodShape, node: NodeView) -> list[str]:
     return []
 
 
+class NodeReasons:
+    """The nodes by reasons that depend on their pods. Only those that have changed are judged again."""
+
+    __slots__ = ("_due", "_judge", "_nodes", "_position", "_units", "_view")
+
+    def __init__(self, view: ClusterView, judge: Callable[[NodeView], Iterable[str]], units: int) -> None:
+        """`judge` returns the reasons of a node, and takes so many `units` of effort."""
+        self._view, self._judge, self._units = view, judge, units
+        self._nodes: dict[str, NodeSet] = {}
+        self._position: int | None = None
+        self._due: set[int] = set()
+
+    def current(self) -> dict[str, NodeSet]:
+        """Returns the nodes of each reason. They may include nodes that are gone. Raises: Paused."""
+        view, numbered = self._view, self._view.numbered
+        changed = None if self._position is None else view.changes.since(self._position)
+        self._position = view.changes.position
+        if changed is None:
+            self._nodes, self._due = {}, set(range(len(numbered.by_number)))
+        elif changed:
+            kept = ~sum(1 << number for number in changed)
+            self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
+            self._due |= changed
+        while self._due:
+            if (node := numbered.by_number[self._due.pop()]) is not None:
+                for why in self._judge(node):
+                    self._nodes[why] = self._nodes.get(why, 0) | node.bit
+                numbered.effort.spend(self._units)
+        # An emptied set keeps its memory.
+        self._due.clear()
+        return self._nodes
+
+
 class Room:
     """What is known of the room for pods of one size, which means their requests and host ports.
 
     Room changes with every placed pod, so a node is checked only when it would be chosen.
     """
 
-    __slots__ = ("_lacking", "_lacking_position", "_position", "_shape", "_view", "full")
+    __slots__ = ("_lacking", "_position", "_shape", "_view", "full")
 
     def __init__(self, view: ClusterView, shape: PodShape) -> None:
         self._view, self._shape = view, shape
         self._position = view.openings.position
         # The nodes that were found to have no room, and have had no opening since.
         self.full: NodeSet = 0
-        self._lacking: dict[str, NodeSet] = {}
-        self._lacking_position: int | None = None
+        self._lacking = NodeReasons(view, partial(shortages, shape), 3)
 
     def catch_up(self) -> None:
         """Forgets that nodes were full which may have room now."""
@@ -56,20 +89,12 @@ class Room:
                 return node
             self.full |= node.bit
             among ^= node.bit
+            self._view.numbered.effort.spend(4)
         return None
 
     def lacking(self) -> dict[str, NodeSet]:
         """Returns all nodes without room, by the reason. A node can have several."""
-        view, position = self._view, self._lacking_position
-        changed = None if position is None else view.changes.since(position)
-        self._lacking_position = view.changes.position
-        kept = 0 if changed is None else ~sum(1 << number for number in changed)
-        lacking = self._lacking = {why: nodes & kept for why, nodes in self._lacking.items()}
-        by_number = view.numbered.by_number
-        for node in filter(None, by_number if changed is None else map(by_number.__getitem__, changed)):
-            for why in shortages(self._shape, node):
-                lacking[why] = lacking.get(why, 0) | node.bit
-        return lacking
+        return self._lacking.current()
 
 
 class Rooms:

@@ -21,6 +21,8 @@ DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
 ANY_ADDRESS = "0.0.0.0"
 # The shape of a pod with a larger excerpt is not remembered.
 _EXCERPT_BYTES_MAX = 8192
+# The pods of thousands of templates may come in any order, as after the loss of many nodes.
+_SHAPES_KEPT = 8192
 # The namespace of a shape that is in the scope of no rule.
 NOWHERE = " "
 
@@ -83,6 +85,7 @@ class PodShape:
     rules: Rules = NO_RULES
     # The pod is being deleted. It keeps its room, but no longer counts for a spread.
     is_ending: bool = False
+    priority: int = 0
 
     @property
     def affinity(self) -> core.NodeAffinity | None:
@@ -129,7 +132,7 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
 
 
 # The pods of a template share the memory of their shapes and tolerations.
-_shape, _toleration = lru_cache(1024)(PodShape), lru_cache(256)(Toleration)
+_shape, _toleration = lru_cache(_SHAPES_KEPT)(PodShape), lru_cache(256)(Toleration)
 
 
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
@@ -138,7 +141,7 @@ def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     return _remembered(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
 
 
-@lru_cache(1024)
+@lru_cache(_SHAPES_KEPT)
 def _remembered(excerpt: bytes, policy: str) -> PodShape:
     return read_shape(core.Pod.FromString(excerpt), policy)
 
@@ -172,13 +175,24 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
         namespace=metadata.namespace,
         labels=labels_of(pod),
         rules=rules_of(pod),
+        priority=spec.priority,
         is_ending=metadata.HasField("deletionTimestamp"),
     )
 
 
+def as_placed(shape: PodShape) -> PodShape:
+    """Returns the shape of a pod that has its node. Those of a DaemonSet's pods differ only before that."""
+    return _shared(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
+
+
+@lru_cache(1024)
+def _shared(shape: PodShape) -> PodShape:
+    return shape
+
+
 def without_neighbours(shape: PodShape) -> PodShape:
     """Returns the shape of a pod with the same needs, which no rule of affinity or spread concerns."""
-    return replace(shape, namespace=NOWHERE, labels=(), rules=NO_RULES, owner="", images=())
+    return replace(shape, namespace=NOWHERE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
 
 
 def is_for_this_scheduler(spec: core.PodSpec) -> bool:

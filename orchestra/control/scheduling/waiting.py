@@ -10,7 +10,7 @@ from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, without_neighbours
 
 # One round checks groups for at most this long.
-SLICE_NS: Final = 10 * NS_PER_MS
+SLICE_NS: Final = 3 * NS_PER_MS
 # After a pass that took several rounds, changes of pods gather for so many times its duration, up to a limit.
 # So thousands of different pods that wait do not take all of the leader's time.
 REST_FACTOR: Final = 4

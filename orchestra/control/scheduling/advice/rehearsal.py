@@ -11,6 +11,7 @@ from orchestra.control.scheduling.advice.words import some
 from orchestra.control.scheduling.shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.policies.budgets import selected
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
 
@@ -63,7 +64,10 @@ def preempt(
     def occupants(node: str) -> list[preemption.Occupant]:
         return [
             preemption.occupant(
-                each, placed, model.budgets[each.metadata.namespace], is_bound=bool(each.spec.nodeName)
+                each,
+                placed,
+                [it for it in model.budgets[each.metadata.namespace] if selected(it, [each])],
+                is_bound=bool(each.spec.nodeName),
             )
             for each in model.pods_on(node)
             if each.spec.priority < priority

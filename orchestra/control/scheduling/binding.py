@@ -1,0 +1,127 @@
+"""The scheduler's writes: it binds pods, and prepares or reports on those that cannot be bound yet."""
+
+import asyncio
+from functools import partial
+
+from orchestra.aio.slices import give_way
+from orchestra.base.clock import Clock
+from orchestra.base.errors import ApiError, Conflict, NotFound
+from orchestra.base.log import get_logger
+from orchestra.control.scheduling.claims import VolumeNeeds
+from orchestra.control.scheduling.ledger import Ledger
+from orchestra.control.scheduling.pod_states import (
+    mark_unschedulable,
+)
+from orchestra.control.scheduling.preemption import Preemption
+from orchestra.control.scheduling.preemptor import Preemptor
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import (
+    POD,
+    name_of,
+)
+from orchestra.objects.volumes import SELECTED_NODE
+from orchestra.objects.volumes.matching import claim_key
+from orchestra.pb import core, storage
+from orchestra.store.events import Recorder
+from orchestra.store.objects import ObjectStore
+from orchestra.store.space import Space
+
+log = get_logger("scheduler")
+
+
+class Binder:
+    """Carries out the scheduler's decisions, and enters their failures in the ledger."""
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        ledger: Ledger,
+        preemptor: Preemptor,
+        space: Space,
+        recorder: Recorder,
+        clock: Clock,
+    ) -> None:
+        self._objects, self._ledger, self._preemptor = objects, ledger, preemptor
+        self._space, self._recorder, self._clock = space, recorder, clock
+
+    async def bind(self, pod: core.Pod, node: str) -> None:
+        """Binds a pod to the node on which it is assumed."""
+        key = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        await give_way()
+        try:
+            await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
+        except (NotFound, Conflict) as error:
+            # The pod is gone, or another scheduler has bound it. The cache will show it.
+            log.debug("pod has changed, not bound", pod=key, node=node, error=error)
+            self._unassume(pod, key, error)
+        except ApiError as error:
+            log.warning("binding failed, retrying", pod=key, node=node, error=error)
+            self._unassume(pod, key, error)
+            if error.is_from_review:
+                self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
+        else:
+            # Only now: if the binding crashes, the pod is still in the queue.
+            if self._ledger.uids.get(key) == pod.metadata.uid:
+                self._ledger.queue.remove(key)
+            message = f"Successfully assigned {key} to {node}"
+            self._recorder.record(pod, "Normal", "Scheduled", message)
+
+    def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
+        self._ledger.assumed.discard(pod.metadata.uid)
+        # After any other error this try or an earlier one may have bound the pod, so it keeps its room.
+        if error.is_from_review:
+            self._ledger.release(pod.metadata.uid)
+        self._ledger.queue.failed(key, self._clock.monotonic_ns(), parked=False)
+        self._ledger.changed(POD, pod)
+
+    async def prepare(
+        self, pod: core.Pod, node: str | None, needs: VolumeNeeds, preemption: Preemption | None
+    ) -> None:
+        """Makes the writes for a pod that cannot be bound yet."""
+        try:
+            await give_way()
+            if preemption is not None:
+                await self._preempt(pod, preemption, needs.obstacle)
+            elif node is None:
+                await self._report_unschedulable(pod, needs.obstacle)
+            else:
+                if needs.awaited:
+                    self._recorder.record(pod, "Normal", "WaitForVolume", needs.awaited)
+                await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
+        finally:
+            self._ledger.awaited.discard(pod.metadata.uid)
+
+    async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
+        for victim in preemption.victims:
+            if victim.is_harmless and not victim.pod.spec.nodeName:
+                self._ledger.release(victim.pod.metadata.uid)
+        try:
+            await self._preemptor.evict(preemption, pod)
+        except ApiError as error:
+            log.info("preemption failed, retrying", pod=name_of(pod), error=error)
+            self._ledger.queue.failed(name_of(pod), self._clock.monotonic_ns(), parked=False)
+        await self._report_unschedulable(pod, obstacle, preemption.node)
+
+    async def _select_node(self, key: str, claim: storage.PersistentVolumeClaim, node: str) -> None:
+        """Tells the binder where a claim's volume has to be. key: of its pod."""
+        if claim.metadata.annotations.get(SELECTED_NODE) == node:
+            return
+        changed = copy_of(claim)
+        changed.metadata.annotations[SELECTED_NODE] = node
+        try:
+            await self._objects.update(changed)
+        except ApiError as error:
+            self._space.take_back(claim.metadata.uid)
+            log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
+            self._ledger.queue.failed(key, self._clock.monotonic_ns(), parked=False)
+
+    async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
+        """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
+        its, change = pod.metadata, partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
+        self._recorder.record(pod, "Warning", "FailedScheduling", message)
+        try:
+            await self._objects.mutate(
+                POD, its.namespace, its.name, change, subresource="status", uid=its.uid
+            )
+        except ApiError as error:
+            log.debug("the condition PodScheduled could not be written", pod=name_of(pod), error=error)
