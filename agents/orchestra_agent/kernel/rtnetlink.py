@@ -9,7 +9,7 @@ import socket
 import struct
 import sys
 from ipaddress import ip_address, ip_network
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.kernel.netlink import (
@@ -106,6 +106,15 @@ class Route(NamedTuple):
     mtu: int = 0
 
 
+class Hop(NamedTuple):
+    """The start of the way to an address."""
+
+    kind: int
+    link: int
+    # Whether no router is in between.
+    is_direct: bool
+
+
 def family_of(ip: Ip | Range) -> int:
     """Returns the socket family of an address or a range: AF_INET or AF_INET6."""
     return socket.AF_INET if ip.version == 4 else socket.AF_INET6
@@ -124,6 +133,9 @@ class Rtnetlink(Netlink):
     """
 
     # -- links -----------------------------------------------------------------------------------
+
+    # The last list of routes, by their encoding. It has one for each node, and parsing them takes long.
+    _last_routes: ClassVar[dict[bytes, Route]] = {}
 
     def links(self) -> list[Link]:
         """All devices."""
@@ -196,18 +208,23 @@ class Rtnetlink(Netlink):
     def routes(self) -> list[Route]:
         """The routes of all tables."""
         bodies = self.answers(_GETROUTE, bytes(_ROUTE.size), DUMP)
-        return [_route(body) for body in bodies if body[0] in (socket.AF_INET, socket.AF_INET6)]
+        known, families = Rtnetlink._last_routes, (socket.AF_INET, socket.AF_INET6)
+        found = {body: known.get(body) or _route(body) for body in bodies if body[0] in families}
+        Rtnetlink._last_routes = found
+        return list(found.values())
 
-    def route_to(self, ip: Ip) -> Route | None:
-        """Returns the route that a packet to an address would take, or None if there is none."""
+    def hop_to(self, ip: Ip) -> Hop | None:
+        """Returns where a packet to an address would go first, or None if there is no route."""
         head = _ROUTE.pack(family_of(ip), ip.max_prefixlen, 0, 0, 0, 0, 0)
         try:
-            return _route(self.ask(_GETROUTE, head + attribute(_RTA_DST, ip.packed))[0])
+            body = self.ask(_GETROUTE, head + attribute(_RTA_DST, ip.packed))[0]
         except OSError as error:
             # No route, or one of the kinds unreachable, prohibit and blackhole.
             if error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EINVAL):
                 return None
             raise
+        found = attributes(body, _ROUTE.size)
+        return Hop(_ROUTE.unpack_from(body)[5], _number(found, _RTA_OIF), _RTA_GATEWAY not in found)
 
     def set_route(self, route: Route) -> None:
         """Adds a route, in place of one with the same destination and metric."""

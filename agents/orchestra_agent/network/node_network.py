@@ -20,11 +20,11 @@ from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.network import condition, devices, nftables, obstacles
 from orchestra_agent.network.covered_ports import CoveredPorts
 from orchestra_agent.network.firewall import Firewall
-from orchestra_agent.network.frontends import parsed, serves_node_ports
+from orchestra_agent.network.frontends import serves_node_ports
 from orchestra_agent.network.kernel_services import has_tables
 from orchestra_agent.network.layout import Family, Layout, Names
 from orchestra_agent.network.node_routes import NodeRoutes
-from orchestra_agent.network.peers import PeerRoutes
+from orchestra_agent.network.peers import PeerRoutes, address_of
 from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.servers import NetworkServers
 from orchestra_agent.network.topology import Topology
@@ -106,6 +106,8 @@ class NodeNetwork:
         self._said = self.condition()
         # Whether pods of the previous agent still run, and so may be using its network.
         self._takes_over = False
+        # Whether the topology has a change that is not in effect. A session may end in the middle of that.
+        self._is_behind = False
         self._has_layout = asyncio.Event()
         self._syncs: set[asyncio.Task[None]] = set()
 
@@ -182,10 +184,12 @@ class NodeNetwork:
 
     async def handle(self, orders: wire.Orders) -> bool:
         """Carries out the orders about ranges and other nodes. Returns whether there were any."""
-        if not self.topology.handle(orders):
+        self._is_behind |= self.topology.handle(orders)
+        if not self._is_behind:
             return False
         self._listener.save(self.topology.dump)
         await self.configure()
+        self._is_behind = False
         return True
 
     async def sync(self) -> asyncio.Task[None] | None:
@@ -305,7 +309,7 @@ class NodeNetwork:
         return f"{why}, and restart the agent" if why else ""
 
     async def _use(self, layout: Layout, *, sync: bool) -> None:
-        nodes = [ip for node in self.topology.nodes.values() if (ip := parsed(node.address)) is not None]
+        nodes = [ip for node in self.topology.nodes.values() if (ip := address_of(node)) is not None]
         await self._servers.use(layout, self.topology.cluster)
         await self._rules.use(layout, nodes)
         if sync:

@@ -136,17 +136,17 @@ class PeerRoutes:
     ) -> _Survey:
         paths, unreachable, has_siblings = [], [], False
         for node in nodes:
-            address, ranges = parsed(node.address), _ranges_of(node, layout)
+            address, ranges = address_of(node), _ranges_of(node, layout)
             if node.name == layout.node or not ranges:
                 continue
-            route = kernel.route_to(address) if address is not None else None
+            route = kernel.hop_to(address) if address is not None else None
             if route is not None and route.kind == LOCAL:
                 has_siblings = True
                 continue
             link, is_near = None, False
             if route and address and route.link in links and _can_reach(layout, address):
                 link = links[route.link]
-                is_near = route.via is None and link.is_ethernet and not (node.vxlan or self._always_vxlan)
+                is_near = route.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
                 unreachable.append(node.name)
             mtu = link.mtu if link is not None else _IPV6_MTU_MIN
@@ -231,6 +231,15 @@ def _open_tunnel(kernel: Rtnetlink, found: Snapshot, layout: Layout, mtu: int) -
 
 def _can_reach(layout: Layout, address: Ip) -> bool:
     return address.version == layout.address.version and not layout.address.is_loopback
+
+
+def address_of(node: wire.NodeNetwork) -> Ip | None:
+    """Returns a node's address, or None if it has none."""
+    return _address(node.address)
+
+
+# The cache of `parsed` is too small for the nodes of a large cluster, all of which each sync reads.
+_address: Final = lru_cache(maxsize=16_384)(parsed)
 
 
 @lru_cache(maxsize=16_384)

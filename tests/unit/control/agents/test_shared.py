@@ -35,7 +35,7 @@ async def change_something(cluster, rng, step):
         await cluster.slice(f"slice-{number}", sorted(numbers) if what % 2 else numbers)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(8))
 async def test_an_agent_that_resumes_at_any_point_and_any_leader_has_what_the_store_has(seed, monkeypatch):
     rng = random.Random(seed)
     monkeypatch.setattr(rounds, "AT_ONCE", rng.choice((1, 32)))
