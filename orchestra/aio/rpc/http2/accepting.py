@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import socket
 from collections.abc import Callable, Sized
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
@@ -22,7 +23,11 @@ _TLS: Final = 0x16
 _HTTP1_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /")
 # Between two lines of the log about the same cause.
 _LOG_SECONDS: Final = 10.0
-_TURN_SECONDS: Final = 0.01
+# The second half of each handshake takes about as long again, in a later turn.
+_TURN_SECONDS: Final = 0.004
+# Connections that are taken from the kernel's queue in one turn, while fewer than so many handshakes run.
+_ACCEPTS_AT_ONCE: Final = 16
+_EAGER_HANDSHAKES: Final = HANDSHAKES_MAX // 4
 
 
 class Acceptor:
@@ -63,6 +68,7 @@ class Acceptor:
         self.arrivals: dict[Arrival, None] = {}
         self.is_closed = False
         self.accepted = 0
+        self._adopting: set[asyncio.Task[None]] = set()
         # When a cause was last logged, and how often it has occurred since.
         self._refusals: dict[str, tuple[float, int]] = {}
         if tls is not None:
@@ -87,6 +93,33 @@ class Acceptor:
         """The protocol of a connection that is being accepted."""
         self.accepted += 1
         return Arrival(self)
+
+    def accept_at(self, listener: socket.socket) -> asyncio.Protocol:
+        """Does what `accept` does, and then takes the further connections that wait at a socket.
+
+        uvloop accepts one in each turn, so a busy master would need ten seconds for a thousand agents.
+        """
+        asyncio.get_running_loop().call_soon(self._accept_more, listener)
+        return self.accept()
+
+    def _accept_more(self, listener: socket.socket) -> None:
+        room = min(_EAGER_HANDSHAKES, self._connections_max - len(self._connections))
+        for _ in range(min(_ACCEPTS_AT_ONCE, room - len(self.arrivals) - len(self._adopting))):
+            try:
+                connected, _ = listener.accept()
+            except OSError:
+                # None waits. Any other error meets the loop's own next attempt too.
+                return
+            task = asyncio.get_running_loop().create_task(self._adopt(connected))
+            self._adopting.add(task)
+            task.add_done_callback(self._adopting.discard)
+
+    async def _adopt(self, connected: socket.socket) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(self.accept, connected)
+        except OSError:
+            # The client has gone already.
+            connected.close()
 
     def shake_hands_soon(self, arrival: "Arrival", hello: bytes) -> None:
         """Handshakes take turns with other work: a thousand at once would stall a leader for seconds."""

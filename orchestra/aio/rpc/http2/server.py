@@ -85,7 +85,7 @@ class Http2Server:
     async def start(self, listen: str) -> int:
         """Listens on HOST:PORT (port 0: a free one) or unix:PATH; returns the port. Raises: OSError."""
         loop = asyncio.get_running_loop()
-        accept = self._acceptor.accept
+        accept: Callable[[], asyncio.Protocol] = self._acceptor.accept
         if listen.startswith("unix:"):
             path = listen.removeprefix("unix:")
             with contextlib.suppress(FileNotFoundError):
@@ -95,6 +95,7 @@ class Http2Server:
             return 0
         sockets = await bind(*host_and_port(listen))
         for each in sockets:
+            accept = partial(self._acceptor.accept_at, each)
             self._servers.append(await loop.create_server(accept, sock=each, backlog=_BACKLOG))
         return int(sockets[0].getsockname()[1])
 
