@@ -32,6 +32,9 @@ _CONNECT_S: Final = 3.0
 _KNOWN_MAX: Final = 32
 # Streams in a row that may fail on a held connection. With the back-off they take some seconds.
 _STAYS_MAX: Final = 7
+_HERD_SECONDS_MAX: Final = 3
+# In a large cluster the agent may wait in line behind thousands. The keep-alive finds a master that is gone.
+_LINE_SECONDS: Final = 120.0
 
 
 class Masters:
@@ -48,7 +51,7 @@ class Masters:
         self.is_large, self.keepalive = False, AGENT_KEEPALIVE
         # Whether the agent has neither had a session nor chosen a master.
         self.may_choose = True
-        self._stays = 0
+        self._stays = self._herd_seconds = 0
         self._known = list(dict.fromkeys(own))
         self._own = len(self._known)
         self._at = 0
@@ -143,7 +146,23 @@ class Masters:
 
     def _patience_seconds(self) -> float:
         """How long a handshake may wait behind those of other agents. It is 0 in a small cluster."""
-        return max(self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms, 0) / 1000
+        return max((self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000, self._herd_seconds)
+
+    def timed_out(self) -> int:
+        """An attempt has had no answer in time. Returns the milliseconds to wait beyond the back-off.
+
+        A new agent may be one of thousands that start together and do not know it yet. If they all tried
+        again as soon and as hastily, none would get through.
+        """
+        if not self.may_choose:
+            return 0
+        wait_ms = int(self._rng.uniform(0, 2000 * self._herd_seconds)) if self._herd_seconds else 0
+        self._herd_seconds = min(self._herd_seconds + 1, _HERD_SECONDS_MAX)
+        return wait_ms
+
+    def welcome_seconds(self, usual: float) -> float:
+        """How long to wait for the answer to a Register. usual: that time in a small cluster."""
+        return _LINE_SECONDS if self.is_large else usual * (1 + self._herd_seconds)
 
     def reached(self, address: str) -> None:
         """This address was the first to answer."""
@@ -172,7 +191,7 @@ class Masters:
 
     def synced(self) -> None:
         """The session has received its initial list, and counts as a success."""
-        self._failures = self._stays = 0
+        self._failures = self._stays = self._herd_seconds = 0
         self._no_answer.reset()
         self._election.reset()
 

@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 log = get_logger("agent.session")
 
 _WELCOME_TIMEOUT_S = 5.0
-# In a large cluster the agent may wait in line behind thousands. The keep-alive finds a master that is gone.
-_LINE_TIMEOUT_S = 120.0
 
 
 class MasterSession:
@@ -142,6 +140,7 @@ class MasterSession:
             self._note_refusal(error)
             if isinstance(error, TimeoutError):
                 self._warn_unreached(master, error)
+                return self._masters.unreached() + self._masters.timed_out()
             return self._masters.unreached()
         stream: Stream | None = None
         try:
@@ -177,7 +176,8 @@ class MasterSession:
             return wait_ms
         self._warn_unreached(way.address, error)
         if not self._connected:
-            return self._masters.failed(way.address)
+            late_ms = self._masters.timed_out() if isinstance(error, TimeoutError) else 0
+            return self._masters.failed(way.address) + late_ms
         wait_ms = self._masters.ended(way.address, synced=is_synced)
         self._ways.leave_for_better(way)
         return wait_ms
@@ -185,7 +185,7 @@ class MasterSession:
     async def _register(self, stream: Stream, way: Way) -> int:
         """Registers, and serves the stream to its end. Returns the milliseconds to wait before the next."""
         master = way.address
-        first = await stream.register(_LINE_TIMEOUT_S if self._masters.is_large else _WELCOME_TIMEOUT_S)
+        first = await stream.register(self._masters.welcome_seconds(_WELCOME_TIMEOUT_S))
         if first.HasField("refused"):
             return self._refused(way, first.refused)
         welcome = first.welcome

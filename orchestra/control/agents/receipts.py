@@ -16,7 +16,9 @@ from orchestra.store.informer import BY_NODE, Informer
 
 # The order that stands for all of a node's pods in an initial snapshot.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
-    "keeps-pods": agent.Orders(orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]).SerializeToString()
+    "keeps-pods": agent.Orders(
+        orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
+    ).SerializeToString()
 }
 
 
