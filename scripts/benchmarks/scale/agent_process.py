@@ -17,6 +17,7 @@ import uvloop
 
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
+from orchestra.base.descriptors import raise_open_files_limit
 from orchestra_agent.simulated import SimulatedAgent, address_of, run_agents
 
 
@@ -69,6 +70,7 @@ async def _main(masters: str, numbers: range, file: Path) -> None:
 
 if __name__ == "__main__":
     logging.configure(0)
+    raise_open_files_limit()
     # A real agent's heap is a thousandth of this one, so its collections cost next to nothing.
     gc.set_threshold(50_000, 20, 100)
     first, count = int(sys.argv[2]), int(sys.argv[3])

@@ -5,7 +5,7 @@ import contextlib
 import os
 import re
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,7 +19,8 @@ from scripts.benchmarks.scale.filling import nodes_take_pods
 from scripts.benchmarks.scale.progress import count_up, say
 from scripts.benchmarks.scale.usage import NODES, Meter
 
-_COPY_TRIES = 10
+_REST_SECONDS = 0.5
+_LOGS = r"(m\d+|agents-\d+|audit)\.log.*"
 _LONG_TURNS_SHOWN = 5
 
 
@@ -42,32 +43,44 @@ class OwnCluster(Cluster):
     credentials: Credentials
 
     async def keep(self, target: Path) -> None:
-        """Copies the idle cluster's folder, while it runs. Raises: RuntimeError if its files do not rest."""
+        """Copies the cluster's folder once its files rest, while it runs. Raises: Stalled."""
         await self.agents.save()
         source, partial = self.masters.data_dir, target.with_suffix(".partial")
-        for _ in range(_COPY_TRIES):
-            if await asyncio.to_thread(_copy_at_rest, source, partial):
-                partial.rename(target)
-                return
-        raise RuntimeError(f"the files in {source} keep changing, so the cluster cannot be kept")
+
+        async def copied() -> int:
+            before = _versions(source)
+            await asyncio.sleep(_REST_SECONDS)
+            return await asyncio.to_thread(_copy_unchanged, source, partial, before)
+
+        await count_up("copies have been made of files at rest", copied, 1)
+        partial.rename(target)
 
 
-def _copy_at_rest(source: Path, target: Path) -> bool:
-    """Whether a copy was made during which no file came or went. Masters only append to those that exist."""
+def _versions(folder: Path) -> dict[Path, int]:
+    """When each file that is to be kept was last changed."""
+    found = {}
+    for path in folder.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file() and not re.fullmatch(_LOGS, path.name):
+                found[path] = path.stat().st_mtime_ns
+    return found
+
+
+def _copy_unchanged(source: Path, target: Path, versions: dict[Path, int]) -> bool:
+    """Copies these files. Returns whether they had these versions all the while."""
+
+    def others(folder: str, names: list[str]) -> list[str]:
+        return [name for name in names if not (path := Path(folder, name)).is_dir() and path not in versions]
+
+    if _versions(source) != versions:
+        return False
     shutil.rmtree(target, ignore_errors=True)
-    before = set(source.rglob("*"))
     try:
-        shutil.copytree(
-            source, target, ignore=lambda folder, names: [n for n in names if _is_left(folder, n)]
-        )
+        shutil.copytree(source, target, ignore=others)
     except shutil.Error as error:
         say(f"copying again: {error}")
         return False
-    return before == set(source.rglob("*"))
-
-
-def _is_left(folder: str, name: str) -> bool:
-    return Path(folder, name).is_socket() or bool(re.fullmatch(r"(m\d+|agents-\d+|audit)\.log.*", name))
+    return _versions(source) == versions
 
 
 async def _user(masters: LocalCluster, insecure: bool) -> Credentials:
@@ -93,11 +106,11 @@ async def _user(masters: LocalCluster, insecure: bool) -> Credentials:
 
 @contextlib.asynccontextmanager
 async def orchestra(
-    nodes: int, masters: int, folder: Path, *, insecure: bool = False
+    nodes: int, masters: int, folder: Path, flags: Sequence[str], *, insecure: bool = False
 ) -> AsyncIterator[OwnCluster]:
-    """Runs masters with their default settings, and agents. Both go on from what `folder` has."""
+    """Runs masters with these flags, and agents. Both go on from what `folder` has."""
     is_new = not any(folder.glob("*.saved"))
-    flags = ["--insecure", "--audit-level=none"] if insecure else []
+    flags = [*flags, "--insecure", "--audit-level=none"] if insecure else flags
     local = LocalCluster(
         0, masters=masters, data_dir=folder, port=free_port(), master_flags=flags, keep=False, report=say
     )

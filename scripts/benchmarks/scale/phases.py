@@ -107,9 +107,13 @@ class Phases:
 
     async def restore(self) -> None:
         """Waits until a kept cluster is whole again."""
+        before = await self._own.agents.counts()
         await self.join("restore")
         async with filling.ready_pods(self._cluster.api) as ready:
             await ready.reach(self._pods)
+        self._report(
+            Figure("pods_replaced", (await self._own.agents.counts()).started - before.started, "pods")
+        )
 
     async def fill(self, *, timing_calls: bool = True) -> Rate:
         """Creates the workload. Its time counts from the first request until all pods are ready."""

@@ -20,10 +20,10 @@ async def _fill(cluster: clusters.Cluster, side: str, nodes: int) -> Rate:
     return await phases.fill(timing_calls=False)
 
 
-async def of_orchestra(nodes: int, *, insecure: bool = False) -> Rate:
+async def of_orchestra(nodes: int, flags: tuple[str, ...] = (), *, insecure: bool = False) -> Rate:
     """Fills a new cluster with one master."""
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as folder:
-        async with clusters.orchestra(nodes, 1, Path(folder), insecure=insecure) as cluster:
+        async with clusters.orchestra(nodes, 1, Path(folder), flags, insecure=insecure) as cluster:
             return await _fill(cluster, "orchestra", nodes)
 
 
@@ -31,7 +31,7 @@ async def pods_per_s() -> list[Figure]:
     """From the first Deployment's creation until the status of all says that their pods are ready."""
     settings, results = settings_of(os.environ, Settings(nodes=(_NODES,))), Results()
     for nodes in settings.nodes:
-        ours, theirs = await of_orchestra(nodes), None
+        ours, theirs = await of_orchestra(nodes, settings.flags), None
         if nodes <= settings.kubernetes:
             with results.noting_failure(f"Kubernetes with {nodes} nodes"):
                 async with kubernetes(nodes) as cluster:

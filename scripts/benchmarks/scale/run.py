@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import os
-import resource
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -28,8 +27,6 @@ async def scale() -> list[Figure]:
 
 async def measure(settings: Settings) -> list[Figure]:
     """Runs all sizes, whatever fails. Raises: Incomplete."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     results, measured = Results(), _measured_before(settings)
     for nodes in settings.nodes:
         with results.noting_failure(f"Orchestra with {nodes} nodes"):
@@ -85,7 +82,7 @@ async def _orchestra(settings: Settings, nodes: int, results: Results, measured:
         if is_kept := kept.exists():
             say(f"starting from the cluster in {kept}; remove that folder to fill a new one")
             await asyncio.to_thread(shutil.copytree, kept, folder)
-        async with clusters.orchestra(nodes, settings.masters, folder) as cluster:
+        async with clusters.orchestra(nodes, settings.masters, folder, settings.flags) as cluster:
             phases = Phases(cluster, "orchestra", nodes, settings.seconds, results)
             if is_kept:
                 await phases.restore()

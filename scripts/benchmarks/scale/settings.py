@@ -1,5 +1,6 @@
 """The variables that choose what `./scripts/bench scale` runs."""
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,8 @@ class Settings:
 
     nodes: tuple[int, ...] = (50, 500, 5000)
     masters: int = 3
+    # More flags for the masters.
+    flags: tuple[str, ...] = ()
     phases: tuple[str, ...] = PHASES
     # The folder that keeps filled clusters and the logs of the last run.
     keep: Path | None = None
@@ -48,6 +51,7 @@ def settings_of(environment: Mapping[str, str], default: Settings) -> Settings:
     return Settings(
         nodes=tuple(sorted({_number("NODES", word, 2) for word in words("NODES", default.nodes)})),
         masters=number("MASTERS", default.masters, 1),
+        flags=tuple(shlex.split(environment.get("ORCHESTRA_BENCH_FLAGS", ""))),
         phases=tuple(each for each in PHASES if each in phases),
         keep=Path(keep).absolute() if keep else default.keep,
         seconds=number("SECONDS", default.seconds, 1),
