@@ -51,7 +51,7 @@ class Api:
                 self._session.request(method, url, data=data, headers=headers) as answer,
             ):
                 if not answer.ok:
-                    said = (await answer.read())[:300].decode(errors="replace")
+                    said = (await answer.read())[:300].decode(errors="replace").strip()
                     raise CallFailed(f"{method} {url}: {answer.status} {said}", answer.status)
                 yield answer
         except (aiohttp.ClientError, TimeoutError, asyncio.IncompleteReadError) as error:

@@ -21,6 +21,8 @@ from scripts.benchmarks.scale.progress import say
 # The time between two probe pods, and between two lists. Lists take turns.
 _POD_SECONDS = 0.2
 _LIST_SECONDS = 0.5
+# No call begins while those of so many seconds are under way. More would only keep a slow server from recovering.
+_BACKLOG_SECONDS = 4.0
 _WARM_UP_ROUNDS = 6
 
 
@@ -32,6 +34,7 @@ class Latencies:
         self._random = random.Random(0)
         self._taken: defaultdict[str, list[float]] = defaultdict(list)
         self._failed: Counter[str] = Counter()
+        self._skipped = 0
 
     async def _time(self, call: str, method: str, path: str, body: workload.Manifest | None = None) -> bool:
         began = time.perf_counter()
@@ -81,8 +84,13 @@ class Latencies:
         """Calls during the block, and waits at its end for the calls that are under way."""
 
         async def repeat(seconds: float, call: Callable[[int], Coroutine[Any, Any, None]]) -> None:
+            under_way: set[asyncio.Task[None]] = set()
             for number in itertools.count():
-                tasks.create_task(call(number))
+                if len(under_way) * seconds < _BACKLOG_SECONDS:
+                    under_way.add(task := tasks.create_task(call(number)))
+                    task.add_done_callback(under_way.discard)
+                else:
+                    self._skipped += 1
                 await asyncio.sleep(seconds)
 
         async with asyncio.TaskGroup() as tasks:
@@ -100,4 +108,6 @@ class Latencies:
         for call, taken in sorted(self._taken.items()):
             found.append(latency(f"api_{call}_ms", taken))
             found[-1].notes.update(max=round(max(taken)), failed=self._failed[call])
+        if self._skipped:
+            found.append(Figure("api_skipped_for_backlog", self._skipped, "probes"))
         return found
