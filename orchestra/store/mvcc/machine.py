@@ -48,6 +48,7 @@ FIRST_REVISION = 1
 # etcd's rule: one and a half election timeouts, in whole seconds.
 MIN_LEASE_TTL_SECONDS = 1
 
+_DISMANTLE_EVENTS = 500
 _RESULTS = (eq, gt, lt, ne)
 _TARGETS = tuple(map(attrgetter, ("version", "create_revision", "mod_revision", "value", "lease")))
 _PUT = EventType.PUT
@@ -348,6 +349,18 @@ class Machine:
         self._past.drop(self.history.after(self.compact_revision, revision), revision)
         self.compact_revision = revision
         self.history.compact(revision)
+
+    def dismantle(self) -> Iterator[None]:
+        """Empties a machine that has been replaced, in short steps rather than in one long one."""
+        while len(self.history):
+            revision = self.history.revision_of(_DISMANTLE_EVENTS)
+            self._past.drop(self.history.after(self.compact_revision, revision), revision)
+            self.compact_revision = revision
+            self.history.compact(revision + 1)
+            yield
+        keys, self._current = self._current, KeyIndex()
+        for _ in keys.drain():
+            yield
 
     # For orchestra.store.mvcc.snapshot.
 

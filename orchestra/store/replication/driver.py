@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.store.mvcc.machine import Machine
@@ -314,11 +315,14 @@ class Driver:
             log.warning("the disk is too full for the leader's snapshot: it will be sent again", why=error)
             await self._incoming.discard()
             return self.core.abandon_incoming()
+        old = self._applier.machine
         self._applier.replace(machine, ready.install)
         self._trimming.jumped(ready.install.index)
         self._belonged = self._belonged or self.core.node in ready.install.configuration.everyone
         self._reads.applied(ready.install.index)
         self._events.installed(ready.install)
+        for _ in old.dismantle():
+            await give_way()
         return ready
 
     async def _apply(self, ready: Ready) -> None:

@@ -22,8 +22,8 @@ BUSY: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Busy"
 LATE_SECONDS: Final = 0.18
 STAND_IN_SECONDS: Final = 3.0
 _REPEAT_SECONDS: Final = 0.1
-# The time for connecting, and for an answer. An unused connection is closed after as long.
-_CALL_SECONDS: Final = 1.0
+# An unused connection is closed before the peer's keep-alive would end it.
+_UNUSED_SECONDS: Final = 1.0
 
 
 class StandIn:
@@ -54,7 +54,7 @@ class StandIn:
         wait = LATE_SECONDS
         while not self._closed.wait(wait):
             now, (at, term) = time.monotonic(), self._pulse
-            if now - self._used_at > _CALL_SECONDS:
+            if now - self._used_at > _UNUSED_SECONDS:
                 self._disconnect()
             wait = at + LATE_SECONDS - now
             if wait <= 0:
@@ -67,7 +67,7 @@ class StandIn:
         if (way := self._way()) is None:
             return
         try:
-            self._channel = self._channel or BlockingChannel(*way, (_CALL_SECONDS, _CALL_SECONDS))
+            self._channel = self._channel or BlockingChannel(*way, (STAND_IN_SECONDS, STAND_IN_SECONDS))
             self._channel.unary(BUSY, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
             self._used_at = time.monotonic()
         except (Unanswered, OSError) as error:

@@ -438,3 +438,14 @@ def test_a_restored_machine_shares_the_records_that_have_not_changed() -> None:
     restored = restore(snapshot(machine), known)
     assert state_hash(restored) == state_hash(machine)
     assert restored.range(Range(b"same")).kvs[0] is known.get(b"same")
+
+
+def test_dismantling_a_machine_leaves_its_snapshot_whole() -> None:
+    machine = Machine()
+    for n in range(1500):
+        put(machine, b"%d" % (n % 700))
+    apply(machine, Compact(100))
+    before, chunks = state_hash(machine), snapshot(machine)
+    assert len(list(machine.dismantle())) > 3
+    assert len(machine) == len(machine.history) == 0
+    assert state_hash(restore(chunks)) == before
