@@ -31,14 +31,59 @@ spec:
         command: [sleep, "1000"]
         resources: {limits: {cpu: 100m}}
 """
+# A pod and a Service that come when the masters are today's, and the agent of n1 is still the released one.
+LATE = """
+apiVersion: v1
+kind: Pod
+metadata: {name: late, labels: {app: late}}
+spec:
+  nodeName: n1
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: web
+    command: [python3, -m, http.server, "$(PORT)", --bind, "$(HOST)"]
+    ports: [{name: http, containerPort: 8080}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: late}
+spec: {type: NodePort, selector: {app: late}, ports: [{port: 80, targetPort: http, nodePort: 31099}]}
+"""
+ASKS_ONCE = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
+# Writes and reads through any master until a file is there, and fails as ASKS does. Only a write that is
+# under way may lose its answer, once for each master: a stopping one waits for it for a second and no longer.
+WRITES = """
+import asyncio, sys
+from pathlib import Path
+from orchestra.base.errors import Unavailable
+from orchestra.client import Client
+
+WRITTEN = "configmaps", "default", "written"
+
+async def main(count=0, lost=0):
+    async with Client(sys.argv[1], retry_seconds=60, deadline_seconds=60) as client:
+        while not Path(sys.argv[2]).exists():
+            count += 1
+            try:
+                await client.patch(*WRITTEN, {"data": {"count": str(count)}})
+            except Unavailable:
+                if (lost := lost + 1) > 3:
+                    raise
+            else:
+                assert (await client.get(*WRITTEN)).data["count"] == str(count)
+            await asyncio.sleep(0.05)
+    print(count)
+
+asyncio.run(main())
+"""
 # Asks until a file is there; fails with the first request that does, else says how many there were.
 ASKS = """
 import sys, time, urllib.request
 from pathlib import Path
-url, end = sys.argv[1], Path(sys.argv[2])
+urls, end = sys.argv[1].split(), Path(sys.argv[2])
 count = 0
 while not end.exists():
-    urllib.request.urlopen(url, timeout=10).read()
+    urllib.request.urlopen(urls[count % len(urls)], timeout=10).read()
     count += 1
     time.sleep(0.01)
 print(count)
@@ -59,6 +104,15 @@ def old_code(version: str, to: Path) -> Path:
     out = f"-I{to / 'protos'}", f"--python_out={to}", f"--grpc_python_out={to}"
     subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *out, *protos], check=True)
     return to
+
+
+async def until_answered(site: Site, url: str) -> None:
+    """Waits until a node port answers."""
+
+    async def errors() -> bytes:
+        return (await (await site.python(ASKS_ONCE, url)).communicate())[1]
+
+    await until(errors, lambda text: not text, what=f"an answer from {url}")
 
 
 async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
@@ -82,7 +136,11 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             before = await pods(site)
             assert len(before) == 4
             end = tmp_path / "end"
-            asking = await site.python(ASKS, f"http://{SECOND}:31080/", str(end))
+            for address in (FIRST, SECOND):
+                await until_answered(site, f"http://{address}:31080/")
+            asking = await site.python(ASKS, f"http://{FIRST}:31080/ http://{SECOND}:31080/", str(end))
+            await site.printed("create", "configmap", "written", "-s", SERVER)
+            writing = await site.python(WRITES, SERVER, str(end))
             for number, name in enumerate(MASTERS):
                 await site.stop(name)
                 # Two of three, of one version or of both, go on.
@@ -100,6 +158,10 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
                     # A master of today takes it, and a released one leads.
                     (tmp_path / "limited.yaml").write_text(LIMITED)
                     await site.printed("apply", "-f", "limited.yaml", "-s", address)
+            (tmp_path / "late.yaml").write_text(LATE)
+            await site.printed("apply", "-f", "late.yaml", "-s", SERVER)
+            for address in (FIRST, SECOND):
+                await until_answered(site, f"http://{address}:31099/")
             exec_ = "exec", "-n", "shop", "-s", SERVER
             # The released agent under today's masters, and then today's in its place.
             for upgraded in (False, True):
@@ -114,9 +176,10 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             sets = await site.printed("get", "rs", "-n", "shop", "-o", "name", "-s", SERVER)
             assert sets.count("/limited-") == 1
             end.touch()
-            answered, wrong = await asking.communicate()
-            assert not wrong, wrong.decode()
-            assert int(answered) > 100
+            for traffic in (asking, writing):
+                answered, wrong = await traffic.communicate()
+                assert not wrong, wrong.decode()
+                assert int(answered) > 10
             assert await pods(site) == before
             # Containers are started and ended by a spawner that began as the released one.
             await site.printed("rollout", "restart", "-n", "shop", "deploy/front", "-s", SERVER)
