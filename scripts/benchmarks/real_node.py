@@ -41,6 +41,8 @@ _POD = {"containers": [{"name": "c", "image": _IMAGE}], "terminationGracePeriodS
 _PAUSE_SECONDS = 0.2
 _LONG_PAUSE_SECONDS = 3.0
 _WAIT_SECONDS = 300.0
+# A server closes a connection that is idle for much longer.
+_KEEP_SECONDS = 10.0
 
 
 class _Pods:
@@ -51,8 +53,10 @@ class _Pods:
         # The time at which each pod that exists was first seen Running, by its name.
         self._running: dict[str, float] = {}
         self._changed = asyncio.Event()
+        self.watching = asyncio.create_task(self._watch())
+        self.watching.add_done_callback(lambda _: self._changed.set())
 
-    async def watch(self) -> None:
+    async def _watch(self) -> None:
         """Follows the pods until it is cancelled."""
         async with self._session.get(_PODS, params={"watch": "true"}) as answer:
             async for line in answer.content:
@@ -93,6 +97,8 @@ class _Pods:
     async def _until_running(self, count: int) -> None:
         async with asyncio.timeout(_WAIT_SECONDS):
             while len(self._running) != count:
+                if self.watching.done():
+                    self.watching.result()
                 self._changed.clear()
                 await self._changed.wait()
 
@@ -100,20 +106,19 @@ class _Pods:
 @contextlib.asynccontextmanager
 async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
     """Connects to a cluster's REST API, and watches its pods."""
-    async with (
-        aiohttp.ClientSession(
-            user.url,
-            headers={"Authorization": f"Bearer {user.token}"},
-            connector=aiohttp.TCPConnector(ssl=user.tls, keepalive_timeout=_WAIT_SECONDS),
-            timeout=aiohttp.ClientTimeout(),
-            raise_for_status=True,
-        ) as session,
-        asyncio.TaskGroup() as tasks,
-    ):
+    async with aiohttp.ClientSession(
+        user.url,
+        headers={"Authorization": f"Bearer {user.token}"},
+        connector=aiohttp.TCPConnector(ssl=user.tls, keepalive_timeout=_KEEP_SECONDS),
+        timeout=aiohttp.ClientTimeout(),
+        raise_for_status=True,
+    ) as session:
         pods = _Pods(session)
-        watching = tasks.create_task(pods.watch())
-        yield pods
-        watching.cancel()
+        try:
+            yield pods
+        finally:
+            pods.watching.cancel()
+            await asyncio.wait([pods.watching])
 
 
 @dataclass(frozen=True, slots=True)

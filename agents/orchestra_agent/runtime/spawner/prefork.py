@@ -5,7 +5,7 @@ The first half of a start is the same for nearly every container: a PID namespac
 that needs something else, or comes too soon, is forked in the ordinary way.
 
 An image's program is PID 1 of its namespace, and any other program has a pause process before it. So there is
-a process for each of these two kinds that the node runs.
+a process for each of these two kinds that the node runs, and a batch of them while many pods start.
 """
 
 from __future__ import annotations
