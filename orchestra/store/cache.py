@@ -6,7 +6,7 @@ keeps only the objects of its latest uses decoded, and decodes any other one whe
 
 import sys
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from orchestra.aio.slices import sliced
@@ -147,6 +147,13 @@ class ObjectCache:
         """Yields the objects in slices, each in its newest state. It may leave out those that come later."""
         async for entry in self._each_entry():
             yield self._look(entry) if entry.obj is None else entry.obj
+
+    def walk(self) -> Iterator[ApiObject]:
+        """Does what `each` does, for a reader that pauses by itself."""
+        for namespace in tuple(self._entries):
+            for name in self.names(namespace):
+                if (entry := self._entries.get(namespace, {}).get(name)) is not None:
+                    yield self._look(entry) if entry.obj is None else entry.obj
 
     async def _each_entry(self) -> AsyncIterator[_Entry]:
         for namespace in tuple(self._entries):

@@ -13,8 +13,9 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.drains import ready_uids
+from orchestra.control.controllers.contract import key_of
 from orchestra.control.controllers.writes import all_of, unless_gone
-from orchestra.objects.kinds import ENDPOINT_SLICE, POD
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD, ApiObject
 from orchestra.objects.pods.readiness import NODE_NOT_READY, is_doubted, is_ready
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
@@ -33,6 +34,7 @@ _KEY: Final = b"/orchestra/origin"
 _RECENT_MS: Final = 60_000
 # A Service that publishes unready addresses never drops them, so the wait for that has an end.
 _SLICES_SECONDS: Final = 2.0
+_DOUBTED_AT_ONCE: Final = 256
 
 
 def restore_orders(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
@@ -86,14 +88,31 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
             objects.mutate(POD, its.namespace, its.name, doubt, subresource="status", uid=its.uid)
         )
 
-    pods = [pod for pod in informers.of(POD).list() if is_ready(pod) or is_doubted(pod)]
-    await all_of(partial(write, pod) for pod in pods if is_ready(pod))
-    uids, slices, changed = {pod.metadata.uid for pod in pods}, informers.of(ENDPOINT_SLICE), asyncio.Event()
-    unsubscribe = slices.subscribe(lambda old, new: changed.set())
+    uids: set[str] = set()
+    ready: list[core.Pod] = []
+    async for pod in informers.of(POD).each():
+        if is_ready(pod) or is_doubted(pod):
+            uids.add(pod.metadata.uid)
+        if is_ready(pod):
+            ready.append(pod)
+        if len(ready) == _DOUBTED_AT_ONCE:
+            await all_of([partial(write, each) for each in ready])
+            ready.clear()
+    await all_of([partial(write, each) for each in ready])
+    # The keys of the slices that still have one of the pods as ready.
+    outdated: set[tuple[str, str]] = set()
+    changed = asyncio.Event()
+
+    def slice_changed(old: ApiObject, new: ApiObject) -> None:
+        is_outdated = new is not None and not uids.isdisjoint(ready_uids(new))
+        (outdated.add if is_outdated else outdated.discard)(key_of(old if new is None else new))
+        changed.set()
+
+    unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_SLICES_SECONDS):
-                while any(uids & ready_uids(each) for each in slices.list()):
+                while outdated:
                     changed.clear()
                     await changed.wait()
     finally:

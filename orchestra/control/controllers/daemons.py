@@ -24,6 +24,7 @@ from orchestra.control.controllers.writes import OwnWrites, is_namespace_termina
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
 from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core
+from orchestra.store.parts import METADATA
 
 
 def _place(pod: core.Pod | None) -> tuple[str, str] | None:
@@ -65,6 +66,8 @@ class DaemonSetReconciler:
                 self.queue.add(key)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if old is not None and not self._placed and not self._pods.changed & METADATA:
+            return
         after = _place(new)
         before = _place(old) if self._placed else None
         if before is None and after is None:

@@ -44,7 +44,12 @@ class Growth:
         """Fills the plan in short pieces of work, and leaves the model with real nodes only."""
         for shape in self._cluster.shapes:
             yield from self._begin(shape)
-        for pod in sorted(filter(_waits, self._model.pods.get("", ())), key=_rank):
+        waiting: list[tuple[object, int, core.Pod]] = []
+        for pod in self._model.pods_on(""):
+            if _waits(pod):
+                waiting.append((_rank(pod), len(waiting), pod))
+            yield
+        for _, _, pod in sorted(waiting):
             self._place(pod)
             yield
         while self._imagined:
@@ -118,7 +123,12 @@ class Growth:
         or else it would be removed and ordered in turns.
         """
         model, name = self._model, self._newest[shape.name]
-        if not name or name in model.needed or model.movable(name) or not (why := model.refusal(pod, name)):
+        if (
+            not name
+            or name in model.needed
+            or model.movable_count[name]
+            or not (why := model.refusal(pod, name))
+        ):
             return ""
         self._plan.kept.setdefault(name, f"it does not take pod {name_of(pod)}, which would order another")
         return f"its newest node {name} is idle and does not take the pod: {why}"

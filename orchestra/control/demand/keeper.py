@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.slices import sliced
 from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -95,7 +96,11 @@ class NodeKeeper:
     async def run(self) -> None:
         """Works until it is cancelled, and then ends a program that runs."""
         await self._informers.wait_synced()
-        subscriptions = [self._of(kind).subscribe(lambda old, new: self._changed.set()) for kind in _FOLLOWED]
+        self._changed.set()
+        subscriptions = [
+            self._of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
+            for kind in _FOLLOWED
+        ]
         backoff = Backoff(200, 10_000, rng=self._objects.rng)
         try:
             while True:
@@ -178,7 +183,7 @@ class NodeKeeper:
 
     async def _dress_nodes(self) -> None:
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
-        for node in self._of(NODE).list():
+        async for node in sliced(self._of(NODE).list() if shapes else ()):
             if (shape := shapes.get(shape_name(node))) and shape.dress(changed := copy_of(node)):
                 try:
                     await self._objects.update(changed)
@@ -227,7 +232,7 @@ class NodeKeeper:
         self._planned_at, nodes = self._now(), of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
         if not (
-            of(POD).by_index(BY_NODE, "")
+            of(POD).count_in(BY_NODE, "")
             or any(shape.least > len(self._nodes_of(shape)) for shape in provider.shapes)
             or any(shape_name(node) in removable or stage_of(node)[0] for node in nodes)
         ):
@@ -238,7 +243,7 @@ class NodeKeeper:
             self._planned_at,
             provider.shapes,
             nodes,
-            of(POD).list(),
+            of(POD).walk(),
             provider.timeout_seconds,
             {shape.name: self._record(shape) for shape in provider.shapes},
             self._unneeded_since_ns.keys(),

@@ -1,6 +1,7 @@
 """What the plan for nodes reads, what it answers, and the copy of the cluster on which it tries pods."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from orchestra.control.controllers.plans.nodes import UNSCHEDULABLE_TAINT
@@ -16,7 +17,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
-from orchestra.objects.workloads.replacements import is_daemon
+from orchestra.objects.workloads.replacements import is_daemon, owner_of
 from orchestra.pb import apps, core, networking, policy, storage
 
 
@@ -29,7 +30,8 @@ class Cluster:
     # The shapes, in the order in which the owner prefers them.
     shapes: Sequence[Shape]
     nodes: Sequence[core.Node]
-    pods: Sequence[core.Pod]
+    # They are read once.
+    pods: Iterable[core.Pod]
     # How long a drain or a removal may take.
     timeout_seconds: float = 600
     records: Mapping[str, Record] = field(default_factory=dict)
@@ -78,6 +80,10 @@ class Plan:
     rounds: int = 1
 
 
+def _is_movable(pod: core.Pod) -> bool:
+    return not is_daemon(pod) and not mirrored(pod)
+
+
 class Model:
     """A view of the cluster in which pods are placed and nodes come and go, as the scheduler would see it."""
 
@@ -86,10 +92,12 @@ class Model:
         self.cycle = Cycle(self.view)
         self.nodes = {name_of(node): node for node in cluster.nodes}
         self.of_shape: dict[str, list[core.Node]] = {shape.name: [] for shape in cluster.shapes}
-        for name in sorted(self.nodes):
-            self.of_shape.get(shape_name(self.nodes[name]), []).append(self.nodes[name])
-        # The unfinished pods of each node. Those without a node are under "".
-        self.pods: dict[str, list[core.Pod]] = {}
+        # The unfinished pods of each node, and the pods of each controller by its uid. They are kept encoded,
+        # which takes a fifth of the memory.
+        self._on_node: dict[str, list[bytes]] = {}
+        self._of_owner: dict[str, list[bytes]] = {}
+        # How many pods `movable` returns for each node.
+        self.movable_count: Counter[str] = Counter()
         # The nodes on which the plan has placed a pod.
         self.needed: set[str] = set()
         self._cluster = cluster
@@ -103,18 +111,33 @@ class Model:
         for node in self._cluster.nodes:
             self.view.set_node(node)
             yield
+        for name in sorted(self.nodes):
+            self.of_shape.get(shape_name(self.nodes[name]), []).append(self.nodes[name])
+            yield
         for pod in self._cluster.pods:
+            encoded = pod.SerializeToString()
+            if owner := owner_of(pod):
+                self._of_owner.setdefault(owner.uid, []).append(encoded)
             if pod.status.phase not in FINISHED:
-                self.pods.setdefault(pod.spec.nodeName, []).append(pod)
+                self._on_node.setdefault(pod.spec.nodeName, []).append(encoded)
+                self.movable_count[pod.spec.nodeName] += _is_movable(pod)
                 if node_name := pod.spec.nodeName or pod.status.nominatedNodeName:
                     self.view.place(pod.metadata.uid, node_name, shape_of(pod))
                     if not pod.spec.nodeName:
                         self.needed.add(node_name)
             yield
 
+    def pods_on(self, node: str) -> Iterator[core.Pod]:
+        """Yields the unfinished pods of a node, and for "" those that have none."""
+        return map(core.Pod.FromString, self._on_node.get(node, ()))
+
+    def pods_of(self, owner: str) -> list[core.Pod]:
+        """Returns the pods of the controller with this uid."""
+        return list(map(core.Pod.FromString, self._of_owner.get(owner, ())))
+
     def movable(self, node: str) -> list[core.Pod]:
         """Returns a node's pods without those of DaemonSets and the static ones."""
-        return [pod for pod in self.pods.get(node, ()) if not is_daemon(pod) and not mirrored(pod)]
+        return list(filter(_is_movable, self.pods_on(node)))
 
     def wants(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns what a pod asks of the present nodes, and why its claims rule out all nodes, or ""."""

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Final
 
+from orchestra.base.steps import Steps
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.plans.reboots import evictions
 from orchestra.control.demand.model import Cluster, Model, Plan
@@ -40,40 +41,40 @@ class Shrinkage:
         self._cluster, self._model, self._plan = cluster, model, plan
         self._shapes = {shape.name: shape for shape in cluster.shapes if shape.removable}
         # How many working nodes each shape would still have.
-        self._staying = Counter(
-            shape_name(node) for node in cluster.nodes if is_ready(node) and not node.spec.unschedulable
-        )
+        self._staying: Counter[str] = Counter()
         self._is_evicting = False
 
     def run(self) -> Iterator[None]:
         """Fills the plan. It yields between short pieces of work."""
+        for node in self._cluster.nodes:
+            self._staying[shape_name(node)] += is_ready(node) and not node.spec.unschedulable
+            yield
         for name, node in sorted(self._model.nodes.items()):
             if stage_of(node)[0] and name not in self._plan.stages:
                 self._advance(node)
-                yield
-        for node in self._candidates():
+            yield
+        for node in (yield from self._candidates()):
             self._consider(node)
             yield
 
-    def _candidates(self) -> list[core.Node]:
+    def _candidates(self) -> Steps[list[core.Node]]:
         """Returns the nodes to try: the empty ones, those that were unneeded, and some of the others."""
-        nodes = [
-            node
-            for shape in self._shapes.values()
-            if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming
-            for node in self._model.of_shape[shape.name]
-            if is_ready(node) and not node.spec.unschedulable and not stage_of(node)[0]
-        ]
-        first: list[core.Node] = []
-        others: list[core.Node] = []
-        for node in sorted(nodes, key=lambda node: len(self._movable(node))):
-            is_likely = name_of(node) in self._cluster.unneeded or not self._movable(node)
-            (first if is_likely else others).append(node)
+        names, count, unneeded = [], self._model.movable_count, self._cluster.unneeded
+        for shape in self._shapes.values():
+            if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming:
+                for node in self._model.of_shape[shape.name]:
+                    if is_ready(node) and not node.spec.unschedulable and not stage_of(node)[0]:
+                        names.append(name_of(node))
+                    yield
+        first: list[str] = []
+        others: list[str] = []
+        for name in sorted(names, key=count.__getitem__):
+            (first if name in unneeded or not count[name] else others).append(name)
         self._plan.rounds = max(1, -(-len(others) // TRIED_MAX))
         start = self._cluster.turn % self._plan.rounds * TRIED_MAX
         # Among equals, nodes whose time is running go first, so that the plan does not change its mind.
-        first.sort(key=lambda node: (bool(self._movable(node)), name_of(node) not in self._cluster.unneeded))
-        return first + others[start : start + TRIED_MAX]
+        first.sort(key=lambda name: (bool(count[name]), name not in unneeded))
+        return [self._model.nodes[name] for name in first + others[start : start + TRIED_MAX]]
 
     def _consider(self, node: core.Node) -> None:
         name, shape = name_of(node), self._shapes[shape_name(node)]
@@ -159,7 +160,7 @@ class Shrinkage:
         near = (name_of(each) for each in limited if self._depends_on(each, node))
         if volume := held.get(name_of(node)) or next(near, ""):
             return f"it has the data of persistentvolume {volume}"
-        for pod in self._model.pods.get(name_of(node), ()):
+        for pod in self._model.pods_on(name_of(node)):
             if not is_deleting(pod) and (why := self._why_stays(pod)):
                 return f"pod {name_of(pod)} {why}"
         return ""
@@ -208,21 +209,13 @@ class Shrinkage:
 
     def _workload(self, uid: str) -> Workload | None:
         owner = self._cluster.owners.get(uid)
-        return None if owner is None else Workload(owner, self._owned.get(uid, ()))
+        return None if owner is None else Workload(owner, self._model.pods_of(uid))
 
     @cached_property
     def _budgets(self) -> dict[str, list[policy.PodDisruptionBudget]]:
         found: dict[str, list[policy.PodDisruptionBudget]] = {}
         for budget in self._cluster.budgets:
             found.setdefault(budget.metadata.namespace, []).append(budget)
-        return found
-
-    @cached_property
-    def _owned(self) -> dict[str, list[core.Pod]]:
-        found: dict[str, list[core.Pod]] = {}
-        for pod in self._cluster.pods:
-            if owner := owner_of(pod):
-                found.setdefault(owner.uid, []).append(pod)
         return found
 
     @cached_property

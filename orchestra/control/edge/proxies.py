@@ -132,12 +132,24 @@ class Proxies:
         if before == after:
             return
         chosen = self.chosen
-        if before is None or after is None or (before.label, before.is_able) != (after.label, after.is_able):
+        is_other = (
+            before is None or after is None or (before.label, before.is_able) != (after.label, after.is_able)
+        )
+        if is_other and not self._is_out_of_reach(name, before, after):
             self.chosen = _choose(self._nodes)
         if chosen != self.chosen:
             self._chosen_changed(sorted({*self.chosen} - {*chosen}), sorted({*chosen} - {*self.chosen}))
         if name in self.chosen or chosen != self.chosen or not chosen:
             self._serving_changed(None)
+
+    def _is_out_of_reach(self, name: str, *states: _Node | None) -> bool:
+        """Whether a node is not chosen in any of its states. That spares a pass over all nodes."""
+        if name in self.chosen or any(each is not None and each.label == "true" for each in states):
+            return False
+        if len(self.chosen) < NODES_MAX:
+            return bool(self.chosen) and self._nodes[self.chosen[0]].label == "true"
+        youngest = max((self._nodes[each].created, each) for each in self.chosen)
+        return all(each is None or (each.created, name) > youngest for each in states)
 
     def _reported(self, node: str) -> None:
         try:

@@ -108,7 +108,7 @@ class Rebalancer:
         paused_ns = self._now_ns()
         for move in moves(
             self._nodes.list(),
-            self._pods.list(),
+            self._pods.walk(),
             owners,
             budgets,
             lambda node: node in self._steady,

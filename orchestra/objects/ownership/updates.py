@@ -45,6 +45,8 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
         name = field.name
         if name == "managedFields" or was == now:
             continue
+        if field.many and was and now and not (field.map_keys or field.list_set):
+            was, now = _telling_apart(was, now)
         is_in_both = field.inline or (field.plain and field.written) or (was is not None and now is not None)
         if field.schema is None or field.many or field.mapping or field.atomic or not is_in_both:
             _put(left, field, was)
@@ -57,6 +59,14 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
         else:
             left[name], right[name] = inner
     return left, right
+
+
+def _telling_apart(was: Any, now: Any) -> tuple[list[Any], list[Any]]:
+    """Returns short lists whose JSON differs if that of two lists does. No more counts of an atomic list."""
+    if len(was) != len(now):
+        return was[:1], now[:1] * 2
+    pairs = [(left, right) for left, right in zip(was, now, strict=True) if left != right]
+    return [left for left, _ in pairs], [right for _, right in pairs]
 
 
 def _put(data: dict[str, Any], field: Field, value: Any) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import compress
-from typing import Final
+from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
@@ -135,7 +135,7 @@ class Sieve:
             return None
         if wanted.labels is not None:
             paths.append(("metadata", "labels"))
-        return excerpter(wanted.kind.message, frozenset(paths))
+        return excerpter(cast("Any", wanted.kind.message), frozenset(paths))
 
     async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
         """Does what `selected` does, in slices. With a limit, it ends once it has at least that many."""

@@ -91,7 +91,7 @@ class SleepReconciler:
             *(cache.subscribe(self._configuration_changed) for cache in self._configurations),
             of(NODE).subscribe(self._node_changed),
             of(SERVICE).subscribe(self._selections.service_changed),
-            self._pods.subscribe(self._pod_changed),
+            self._pods.subscribe(self._pod_changed, replays=False),
             self._slices.subscribe(self._slice_changed),
         ]
 

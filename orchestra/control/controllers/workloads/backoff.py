@@ -101,6 +101,8 @@ class PodBackoff:
             self._states[new.metadata.uid] = NONE
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if not (self._dependents.owners or self._deleting):
+            return
         if old is None or not is_active(old) or (new is not None and is_active(new)):
             return
         if old.metadata.uid in self._deleting:

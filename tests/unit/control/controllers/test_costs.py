@@ -212,3 +212,11 @@ async def test_a_disruption_that_is_noticed_node_by_node_stops_evictions_early()
         assert world.group.nodes.disruption is Disruption.PARTIAL
         assert len(before - {pod.metadata.name for pod in world.active()}) <= 3
         assert sum(any(c.reason == "NodeNotReady" for c in p.status.conditions) for p in world.active()) >= 11
+
+
+async def test_the_pods_of_a_removed_owner_are_collected_however_many_they_are() -> None:
+    async with cluster(1) as world:
+        await world.objects.create(replica_set("many", 110))
+        await world.until_all(lambda: len(world.pods) == 110)
+        await world.objects.delete(REPLICA_SET, "default", "many")
+        await world.until_all(lambda: not world.pods)

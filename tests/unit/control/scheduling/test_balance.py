@@ -128,13 +128,14 @@ def test_the_scheduler_agrees_and_no_state_comes_twice(places, cpus, is_gone_fir
         view = ClusterView()
         for each in cluster.nodes:
             view.set_node(each)
+        moved = cluster.pods[cluster.pods.index(move.pod)]
         for pod in cluster.pods:
-            if pod is not move.pod or not is_gone_first:
+            if pod is not moved or not is_gone_first:
                 view.place(
-                    pod.metadata.uid, pod.spec.nodeName, replace(shape_of(pod), is_ending=pod is move.pod)
+                    pod.metadata.uid, pod.spec.nodeName, replace(shape_of(pod), is_ending=pod is moved)
                 )
-        move.pod.spec.nodeName = Cycle(view, seed=len(seen) << 30).choose(shape_of(move.pod)).node
-        assert move.pod.spec.nodeName in move.targets
+        moved.spec.nodeName = Cycle(view, seed=len(seen) << 30).choose(shape_of(moved)).node
+        assert moved.spec.nodeName in move.targets
         state = tuple(pod.spec.nodeName for pod in cluster.pods)
         assert state not in seen
         seen.add(state)
