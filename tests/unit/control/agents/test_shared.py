@@ -196,3 +196,20 @@ async def test_waiting_for_an_agent_covers_changes_that_wait_for_a_round():
         await hub.session("n2").outbox.applied()
         assert agents[2].view() == cluster.view(hub)
         assert hub.session("n2").outbox.applied().done()
+
+
+@pytest.mark.usefixtures("large")
+async def test_a_service_that_came_with_a_pod_goes_although_the_next_leader_has_never_seen_it():
+    async with running() as cluster:
+        agents = await cluster.connect(hub := await cluster.leader(), 3)
+        await cluster.service("begins-a-round")
+        await asyncio.sleep(0.1)
+        await cluster.service("brief")
+        await cluster.pod("web", "n2")
+        await asyncio.sleep(0.1)
+        assert ("service", "brief") in agents[2].objects
+        hub.stop()
+        await cluster.remove(SERVICE, "brief")
+        await agents[2].connect(hub := await cluster.leader())
+        await quiet()
+        assert agents[2].view() == cluster.view(hub)
