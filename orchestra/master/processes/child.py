@@ -48,8 +48,10 @@ from orchestra.security.auth.model import MASTER_PREFIX
 log = logs.get_logger("processes")
 
 _PR_SET_PDEATHSIG: Final = 1
-# By this time the other masters have replaced a leader whose first process is silent.
-_SILENT_SECONDS: Final = 1.5
+# While the first process is silent, clients are sent to other masters after the first time. A master that is
+# only busy keeps its term for less than the second one.
+_AWAY_ROUNDS: Final = round(1.5 / EXCHANGE_SECONDS)
+_DEPOSED_ROUNDS: Final = round(3.2 / EXCHANGE_SECONDS)
 _SILENT: Final = "the store of this master does not answer"
 
 
@@ -118,10 +120,12 @@ class Child:
         while True:
             await asyncio.sleep(EXCHANGE_SECONDS)
             self._silent_rounds += 1
-            if self._silent_rounds == round(_SILENT_SECONDS / EXCHANGE_SECONDS) and len(backend.names()) > 1:
+            if self._silent_rounds == _AWAY_ROUNDS and len(backend.names()) > 1:
                 log.warning(_SILENT)
+                backend.contact.set_problem(_SILENT)
+            elif self._silent_rounds == _DEPOSED_ROUNDS and len(backend.names()) > 1:
                 backend.election.doubted.set()
-                backend.take(backend.view._replace(leader=None, problem=_SILENT))
+                backend.election.take(None)
 
     async def _all_metrics(self) -> Metrics:
         return merged(await self._link.call("scrapes"))
@@ -130,6 +134,8 @@ class Child:
         """Takes the state of the master."""
         self._silent_rounds = 0
         self._backend.election.doubted.clear()
+        if view.log_level != self._backend.view.log_level:
+            logging.getLogger().setLevel(view.log_level)
         self._backend.take(view)
         self._parts.network.take(view.ranges)
 
@@ -168,7 +174,7 @@ async def _run(name: str, descriptors: list[int]) -> None:
     loop, link = asyncio.get_running_loop(), Link()
     await loop.create_unix_connection(lambda: link, sock=socket.socket(fileno=descriptors[0]))
     welcome: Welcome = await link.call("welcome")
-    _configure_log(name, welcome.log_level)
+    _configure_log(name, welcome.view.log_level)
     revision = SharedRevision(mmap.mmap(descriptors[2], REVISION_BYTES, access=mmap.ACCESS_READ))
     child = link.service = Child(name, link, revision, welcome)
     tune_process()

@@ -11,18 +11,21 @@ from orchestra.base.log import get_logger
 
 log = get_logger("processes")
 
-# The most that one read of a socket returns. A longer start stays with the first process.
+# The most that one read of a socket returns.
 FIRST_BYTES_MAX: Final = 256 << 10
 _TLS: Final = b"\x16"
+_HTTP2: Final = b"PRI "
 _MACHINE: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode()
 
 
-def is_of_machine(first: bytes) -> bool:
-    """Whether a connection begins with the TLS hello of an agent or a master.
+def is_of_machine(first: bytes, is_secure: bool) -> bool:
+    """Whether a connection begins as that of an agent or a master. In an open cluster all of gRPC's do.
 
-    That only chooses a process, and each of them checks every caller. So it need not parse the hello.
+    That only chooses a process, and each of them checks every caller. So it need not parse the TLS hello.
     """
-    return first.startswith(_TLS) and _MACHINE in first
+    if first.startswith(_TLS):
+        return _MACHINE in first
+    return not is_secure and first.startswith(_HTTP2)
 
 
 def send(to: socket.socket, transport: asyncio.BaseTransport, first: bytes) -> bool:

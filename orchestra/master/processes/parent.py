@@ -40,6 +40,8 @@ log = get_logger("processes")
 
 # A scrape leaves out a process that takes longer.
 _SCRAPE_SECONDS: Final = 8.0
+# How long a backup waits for the start of the control plane's process.
+_START_SECONDS: Final = 60.0
 
 
 class Parent:
@@ -63,6 +65,7 @@ class Parent:
         self._tasks = Supervisor("processes")
         self._turns = itertools.count()
         self._control_address = ""
+        self._control_changed = asyncio.Event()
         # It is set once no control plane runs in this process.
         self._has_moved = asyncio.Event()
         self._has_spread = False
@@ -154,7 +157,12 @@ class Parent:
             leader = self._backend.election.leader
             self._has_used_term = leader is not None and leader.name == self._parts.live.value.name
             self._serve_apart()
+        self._set_control_address(address)
+
+    def _set_control_address(self, address: str) -> None:
         self._control_address = address
+        self._control_changed.set()
+        self._control_changed = asyncio.Event()
         self.tell_view()
 
     def _serve_apart(self) -> None:
@@ -167,8 +175,7 @@ class Parent:
 
     async def _lose_plane(self) -> None:
         """Lets a master with a warm control plane lead, if there is another one."""
-        self._control_address = ""
-        self.tell_view()
+        self._set_control_address("")
         await self._backend.transfer_leadership()
 
     async def fresh_term(self) -> LeaderTerm:
@@ -207,16 +214,20 @@ class Parent:
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
         """Yields the items of a scheduled backup. Only the control plane reaches the agents' volumes."""
-        process = self._processes.get(CONTROLLERS)
-        if process is None or not process.is_ready:
-            raise Unavailable("the control plane of this master does not run now")
+        try:
+            async with asyncio.timeout(_START_SECONDS):
+                while not self._control_address:
+                    await self._control_changed.wait()
+        except TimeoutError:
+            raise Unavailable("the control plane of this master does not run") from None
+        process = self._processes[CONTROLLERS]
         async with contextlib.aclosing(process.link.items("backup_parts", images, volumes)) as parts:
             async for part in parts:
                 yield part
 
     def _hand_over(self, transport: asyncio.BaseTransport, first: bytes) -> bool:
         """Gives a new connection to another process, and returns whether it is gone from this one."""
-        if handing.is_of_machine(first):
+        if handing.is_of_machine(first, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
             # A machine that is disconnected dials again. In another process it would stay for good.
             if control is not None and (control.is_ready or self._has_moved.is_set()):
@@ -242,6 +253,7 @@ class Parent:
             ranges=self._parts.network.ranges,
             actors=tuple(replace(each, name=f"{STORE}/{each.name}") for each in self._parts.actors()),
             control_address=self._control_address,
+            log_level=logging.getLogger().level,
         )
 
     def welcome(self) -> Welcome:
@@ -253,7 +265,6 @@ class Parent:
             hosts=keys.hosts,
             port=parts.port,
             started_seconds=parts.started_seconds,
-            log_level=logging.getLogger().level,
             has_own_plane=not self._has_moved.is_set(),
             view=self._view(),
         )

@@ -1,7 +1,7 @@
 """Passes calls on to the process that runs the control plane, if they have come to another one.
 
-Agents and masters normally connect to that process itself. Those of an older version, and all in a cluster
-without TLS, look like any client until they call.
+Agents and masters normally connect to that process itself. Those of an older version, and those
+that were connected before the master split, have not.
 """
 
 import asyncio

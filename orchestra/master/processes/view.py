@@ -32,6 +32,7 @@ class View(NamedTuple):
     actors: tuple[ActorStatus, ...]
     # Where the control plane's process takes calls, or "" while it does not.
     control_address: str
+    log_level: int
 
 
 class Welcome(NamedTuple):
@@ -44,7 +45,6 @@ class Welcome(NamedTuple):
     # The port of the master's API.
     port: int
     started_seconds: int
-    log_level: int
     # Whether a control plane runs in the first process. It goes on until the new one's caches are full.
     has_own_plane: bool
     view: View
