@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -97,12 +98,18 @@ async def _compare(
     name: str, count: int, work: Callable[[_Master, int], Awaitable[float]], several: _Master, one: _Master
 ) -> Figure:
     """The median rate of the rounds, and the processor time that each process takes for one piece of work."""
-    pids = {**several.pids, _ANCHOR: one.pids["store"]}
-    before = {name: cpu_seconds(pid) for name, pid in pids.items()}
-    rounds = [(await work(several, round_), await work(one, round_)) for round_ in range(ROUNDS)]
+    used: defaultdict[str, float] = defaultdict(float)
+
+    async def run(master: _Master, round_: int) -> float:
+        before = {process: cpu_seconds(pid) for process, pid in master.pids.items()}
+        seconds = await work(master, round_)
+        for process, pid in master.pids.items():
+            used[_ANCHOR if master is one else process] += cpu_seconds(pid) - before[process]
+        return seconds
+
+    rounds = [(await run(several, round_), await run(one, round_)) for round_ in range(ROUNDS)]
     notes: dict[str, float | int | str] = {
-        f"{name}_cpu_us": round((cpu_seconds(pid) - before[name]) / (ROUNDS * count) * 1e6)
-        for name, pid in pids.items()
+        f"{process}_cpu_us": round(seconds / (ROUNDS * count) * 1e6) for process, seconds in used.items()
     }
     ours, anchor = (count / median(side) for side in zip(*rounds, strict=True))
     return Figure(name, ours, "1/s", None, _ANCHOR, anchor, notes)
