@@ -229,8 +229,10 @@ class Parent:
         """Gives a new connection to another process, and returns whether it is gone from this one."""
         if handing.is_of_machine(first, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
-            # A machine that is disconnected dials again. In another process it would stay for good.
-            if control is not None and (control.is_ready or self._has_moved.is_set()):
+            # While the control plane starts, a machine waits for it only if there is no other master.
+            # Otherwise it is disconnected and dials another one. In this process it would stay for good.
+            waits = self._has_moved.is_set() and len(self._backend.names()) == 1
+            if control is not None and (control.is_ready or waits):
                 handing.send(control.connections, transport, first)
                 return True
             return self._has_moved.is_set()
