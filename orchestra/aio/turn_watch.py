@@ -26,9 +26,11 @@ THRESHOLD_VARIABLE: Final = "ORCHESTRA_LONG_TURN_MS"
 BUCKETS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 _THRESHOLD_MS: Final = 250
 _BUSY_SECONDS: Final = 0.002
-_IDLE_SECONDS: Final = 0.25
-# A loop that has used less than this share of a core since the last firing is idle.
-_BUSY_SHARE: Final = 0.1
+_IDLE_SECONDS: Final = 0.1
+# A loop is idle again once it has used less than this share of a core for so long. A short pause is not
+# enough: on a crowded machine the signal comes late, and the short turns until then count as one.
+_BUSY_SHARE: Final = 0.05
+_CALM_SECONDS: Final = 0.5
 # A place in the code is logged again after this time, or if its turn is twice as long.
 _QUIET_SECONDS: Final = 60.0
 _PLACES_MAX: Final = 100
@@ -63,13 +65,14 @@ class TurnWatch:
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.Handle | None = None
         self._is_idle = False
-        # The clocks at the last firing, and the time from which the loop has certainly not been waiting.
-        self._fired = self._due = time.monotonic()
-        self._used = time.thread_time()
+        # The time from which the loop has certainly not been waiting, and processor time at the last firing.
+        self._due, self._used = time.monotonic(), time.thread_time()
+        # Both clocks at the start of the period that shows whether the loop is idle.
+        self._period = self._due, self._used
         self._stack = ""
         # The length of the turn that was last logged for each place, since `_quiet_since`.
         self._logged: dict[str, float] = {}
-        self._quiet_since = self._fired
+        self._quiet_since = self._due
 
     def __enter__(self) -> Self:
         signal.signal(signal.SIGPROF, self._interrupted)
@@ -93,17 +96,28 @@ class TurnWatch:
         self.processor.add(computed)
         if computed >= self._threshold:
             self._report(now, waited, computed)
-        is_idle = computed < min(_BUSY_SHARE * (now - self._fired), _BUSY_SECONDS)
+        is_idle = self._has_calmed(now, used, computed)
         delay = _IDLE_SECONDS if is_idle else _BUSY_SECONDS
-        self._fired, self._due, self._used, self._stack = now, now + delay, used, ""
+        self._due, self._used, self._stack = now + delay, used, ""
         self._timer = self._loop.call_later(delay, self._fire)
         self._is_idle = is_idle
-        signal.setitimer(signal.ITIMER_PROF, _BUSY_SECONDS if is_idle else self._threshold)
+        signal.setitimer(signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_SECONDS if is_idle else self._threshold)
+
+    def _has_calmed(self, now: float, used: float, computed: float) -> bool:
+        if self._is_idle:
+            self._period = now, used
+            return computed < _BUSY_SHARE * _IDLE_SECONDS
+        began, used_before = self._period
+        if now - began < _CALM_SECONDS:
+            return False
+        self._period = now, used
+        return used - used_before < _BUSY_SHARE * (now - began)
 
     def _interrupted(self, number: int, frame: FrameType | None) -> None:
         """Runs between two instructions of the loop's thread, once the process has computed for a while."""
         if self._is_idle:
             self._is_idle = False
+            self._period = time.monotonic(), time.thread_time()
             self._due = min(self._due, time.monotonic())
             self._loop.call_soon_threadsafe(self._fire_early)
         # The kernel's timer also counts other threads.

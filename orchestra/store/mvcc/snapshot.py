@@ -15,7 +15,8 @@ from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Event, KeyValue
 
-CHUNK_BYTES = 256 * 1024
+# A leader encodes Raft's whole window of chunks in one turn of its loop.
+CHUNK_BYTES = 128 * 1024
 _LEASES_PER_CHUNK = 4096
 
 
