@@ -47,12 +47,14 @@ from orchestra.store.volume_caches import VolumeCaches
 
 # At most this many pods are scheduled in one round. Their bindings share commits.
 BATCH = 256
-# A round ends after this time, so that the next decisions know of the latest changes.
+# A round ends once its decisions have taken this time, so that the next ones know of the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
 # A decision gives way after about this many microseconds of filling caches.
 EFFORT = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
+# The scheduler is one task, and would starve in line with the hundreds that create pods for it.
+_give_way = partial(give_way, for_cache=True)
 
 
 class Scheduler:
@@ -193,7 +195,7 @@ class Scheduler:
     async def _update(self) -> None:
         """Returns when the view has every change that the caches have now."""
         for _ in range(len(self._ledger.dirty)):
-            await give_way()
+            await _give_way()
             if not self._ledger.dirty:
                 return
             self._ledger.enter_next()
@@ -203,21 +205,23 @@ class Scheduler:
         ledger, began_ns = self._ledger, self._clock.monotonic_ns()
         ledger.view.expire_failures(began_ns)
         writes: list[_Write] = []
-        is_due = False
+        is_due, spent_ns = False, 0
         while len(writes) < BATCH and (key := self._queue.pop(began_ns)) is not None:
             is_due, (namespace, name) = True, key.split("/", 1)
             if (POD.number, namespace, name) in ledger.dirty:
                 # The ledger has to learn first what has become of the pod.
                 self._queue.put_back(key)
                 break
+            step_ns = self._clock.monotonic_ns()
             try:
                 if (pod := self._pods.get(namespace, name)) is None:
                     ledger.dequeue(key)
-                elif not self._decide(key, pod, writes) or self._clock.monotonic_ns() > began_ns + ROUND_NS:
+                elif not self._decide(key, pod, writes) or spent_ns > ROUND_NS:
                     break
             except Paused:
                 self._queue.put_back(key)
-            await give_way()
+            spent_ns += self._clock.monotonic_ns() - step_ns
+            await _give_way()
         async with asyncio.TaskGroup() as group:
             for write in writes:
                 group.create_task(write())
