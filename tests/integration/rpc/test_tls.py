@@ -322,3 +322,25 @@ async def test_an_rpc_server_serves_tls_or_refuses_to_start(
         assert await channel.unary_unary("/grpc.health.v1.Health/Check")(b"") == b"\x08\x01"
     assert await refusal(port, None) == causes.HUNG_UP
     await server.stop(0)
+
+
+@LOOPS
+def test_a_crowded_server_takes_a_herd_and_carries_large_messages(
+    certificates: Certificates, new_loop: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(accepting, "_ROOMY_CONNECTIONS", -1)
+    monkeypatch.setattr(accepting, "_TURN_SECONDS", 0)
+    patient, message = Keepalive(60_000, 60_000, False, 60_000), bytes(range(251)) * 500
+
+    async def echoed(port: int) -> Any:
+        tls = Tls(certificates.authority, *certificates.client)
+        async with Http2Channel(f"127.0.0.1:{port}", tls=tls, keepalive=patient) as channel:
+            return await channel.unary_unary(PATH)(message, timeout=60)
+
+    async def herd() -> None:
+        async with serving(certificates.serving(), keepalive=patient) as (server, port):
+            assert await asyncio.gather(*(echoed(port) for _ in range(24))) == [message] * 24
+            assert server.accepted == 24
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(herd())

@@ -23,8 +23,10 @@ _TLS: Final = 0x16
 _HTTP1_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /")
 # Between two lines of the log about the same cause.
 _LOG_SECONDS: Final = 10.0
-# The second half of each handshake takes about as long again, in a later turn.
-_TURN_SECONDS: Final = 0.004
+# Each half of a handshake takes one to three milliseconds.
+_TURN_SECONDS: Final = 0.006
+# With more connections than this, the buffers of each further one stay small.
+_ROOMY_CONNECTIONS: Final = 256
 # Connections that are taken from the kernel's queue in one turn, while fewer than so many handshakes run.
 _ACCEPTS_AT_ONCE: Final = 16
 _EAGER_HANDSHAKES: Final = HANDSHAKES_MAX // 4
@@ -58,6 +60,8 @@ class Acceptor:
         self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # TLS handshakes that have yet to begin.
         self.waiting: dict[Arrival, bytes] = {}
+        # The clients' answers in handshakes that have begun. They come first.
+        self.answered: dict[Arrival, bytes] = {}
         self._is_working = False
         self.make = make
         self._connections = connections
@@ -88,6 +92,11 @@ class Acceptor:
     def is_full(self) -> bool:
         """Whether another connection would be one too many."""
         return len(self.arrivals) >= min(HANDSHAKES_MAX, self._connections_max - len(self._connections))
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether there are so many connections that their memory matters more than their speed."""
+        return len(self._connections) > _ROOMY_CONNECTIONS
 
     def accept(self) -> asyncio.Protocol:
         """The protocol of a connection that is being accepted."""
@@ -121,9 +130,10 @@ class Acceptor:
             # The client has gone already.
             connected.close()
 
-    def shake_hands_soon(self, arrival: "Arrival", hello: bytes) -> None:
+    def shake_hands_soon(self, arrival: "Arrival", data: bytes, *, has_begun: bool = False) -> None:
         """Handshakes take turns with other work: a thousand at once would stall a leader for seconds."""
-        self.waiting[arrival] = self.waiting.get(arrival, b"") + hello
+        line = self.answered if has_begun else self.waiting
+        line[arrival] = line.get(arrival, b"") + data
         if not self._is_working:
             self._is_working = True
             asyncio.get_running_loop().call_soon(self._take_turn)
@@ -131,13 +141,13 @@ class Acceptor:
     def _take_turn(self) -> None:
         until = perf_counter() + _TURN_SECONDS
         try:
-            while self.waiting:
-                arrival = next(iter(self.waiting))
-                arrival.begin(self.waiting.pop(arrival))
+            while line := self.answered or self.waiting:
+                arrival = next(iter(line))
+                arrival.begin(line.pop(arrival))
                 if perf_counter() >= until:
                     break
         finally:
-            self._is_working = bool(self.waiting)
+            self._is_working = bool(self.answered or self.waiting)
             if self._is_working:
                 asyncio.get_running_loop().call_soon(self._take_turn)
 
@@ -171,6 +181,8 @@ class Arrival(asyncio.Protocol):
         self._acceptor = acceptor
         self._first = first
         self._transport: Any = None
+        # Its TLS, from the beginning of the handshake to its end.
+        self._tls: asyncio.Protocol | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -195,6 +207,11 @@ class Arrival(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         acceptor = self._acceptor
+        if self._tls is not None:
+            # The end of the connection must not overtake this.
+            self._transport.pause_reading()
+            acceptor.shake_hands_soon(self, data, has_begun=True)
+            return
         if self in acceptor.waiting:
             # A hello in several parts. Until here the socket is read, to hear of a client that gives up.
             self._transport.pause_reading()
@@ -207,17 +224,26 @@ class Arrival(asyncio.Protocol):
         acceptor.shake_hands_soon(self, data)
 
     def begin(self, data: bytes) -> None:
-        """Hands the connection and its first bytes to its protocol."""
+        """Hands the connection and its first bytes to its protocol, or takes the next step of a handshake."""
         transport, acceptor = self._transport, self._acceptor
         if transport.is_closing():
             return
         transport.resume_reading()
+        if self._tls is not None:
+            self._tls.data_received(data)
+            return
         protocol: Any = acceptor.http1() if acceptor.http1 and _HTTP1_REQUEST.match(data) else acceptor.make()
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
 
-            protocol = TlsTransport(protocol, acceptor.context, settled=self._settled, http1=acceptor.http1)
-        elif acceptor.allows_plain_text:
+            self._tls = tls = TlsTransport(
+                protocol, acceptor.context, settled=self._settled, http1=acceptor.http1,
+                is_thrifty=acceptor.is_crowded,
+            )  # fmt: skip
+            tls.connection_made(transport)
+            tls.data_received(data)
+            return
+        if acceptor.allows_plain_text:
             self._settled("" if data[0] != _TLS else "it uses TLS, and this port has none")
         else:
             self._settled("it does not use TLS, which this port requires")
@@ -228,6 +254,8 @@ class Arrival(asyncio.Protocol):
         protocol.data_received(data)
 
     def connection_lost(self, error: Exception | None) -> None:
+        if self._tls is not None:
+            self._tls.connection_lost(error)
         # Whoever only looks whether the port is open need not be logged.
         self._settled("")
 
@@ -237,6 +265,10 @@ class Arrival(asyncio.Protocol):
             return
         del self._acceptor.arrivals[self]
         self._acceptor.waiting.pop(self, None)
+        self._acceptor.answered.pop(self, None)
+        tls, self._tls = self._tls, None
+        if tls is not None:
+            self._transport.set_protocol(tls)
         if self._timer is not None:
             self._timer.cancel()
         if why:

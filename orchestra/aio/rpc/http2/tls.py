@@ -15,6 +15,7 @@ _ALERT: Final = 0x15
 _RECORD_BYTES_MAX: Final = 1 << 14
 # For each connection OpenSSL keeps buffers as large as the most that was ever in them.
 _PART_BYTES: Final = 1 << 16
+_THRIFTY_BYTES: Final = 1 << 12
 # A hello, or a chain of certificates, of which OpenSSL accepts 100 KiB.
 _HANDSHAKE_BYTES_MAX: Final = 1 << 17
 # Answers to a peer that asks for new keys, in a connection's life. A key lasts for 2^24 records.
@@ -27,6 +28,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     server_name: the name or address that the server's certificate has to be for; None: this is the server.
     settled: called once, when the handshake has ended: with "", or with why it has failed.
     check: see Tls. http1: makes the protocol for a client that does not ask for HTTP/2.
+    is_thrifty: it works in small parts, which takes more time and leaves smaller buffers.
     """
 
     def __init__(
@@ -38,6 +40,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         settled: Callable[[str], None],
         check: Callable[[bytes, bytes], str] | None = None,
         http1: Callable[[], asyncio.Protocol] | None = None,
+        is_thrifty: bool = False,
     ) -> None:
         super().__init__()
         self._protocol = protocol
@@ -52,6 +55,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         # The protocol is connected; it and the other end can send.
         self._is_connected = self._is_open = False
         self._failure: Exception | None = None
+        self._record_bytes = _THRIFTY_BYTES if is_thrifty else _RECORD_BYTES_MAX
+        self._part_bytes = _THRIFTY_BYTES if is_thrifty else _PART_BYTES
 
     # The socket's transport calls these.
 
@@ -61,12 +66,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._shake_hands()
 
     def data_received(self, data: bytes) -> None:
-        if len(data) <= _PART_BYTES:
+        size = self._part_bytes
+        if len(data) <= size:
             self._receive(data)
             return
         view = memoryview(data)
-        for at in range(0, len(data), _PART_BYTES):
-            self._receive(view[at : at + _PART_BYTES])
+        for at in range(0, len(data), size):
+            self._receive(view[at : at + size])
 
     def connection_lost(self, error: Exception | None) -> None:
         self._is_open = False
@@ -183,13 +189,19 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Encrypts and sends."""
         if not self._is_open or not data:
             return
-        write = self._tls.write
-        # One record at a time.
-        while (sent := write(data)) < len(data):
-            data = memoryview(data)[sent:]
-            if self._outgoing.pending >= _PART_BYTES:
-                self._flush()
-        self._flush()
+        write, size = self._tls.write, self._record_bytes
+        if len(data) <= size:
+            write(data)
+            self._flush()
+            return
+        view, records = memoryview(data), []
+        # Each record leaves OpenSSL's buffer at once, which so stays small.
+        for at in range(0, len(data), size):
+            write(view[at : at + size])
+            records.append(self._outgoing.read())
+            if len(records) * size >= _PART_BYTES or at + size >= len(data):
+                self._raw.write(b"".join(records))
+                records.clear()
 
     def close(self) -> None:
         """Disconnects once everything is sent. It does not wait for the other end's close_notify."""
