@@ -1,6 +1,7 @@
 """Supervisor: runs background tasks, and logs, counts and restarts those that crash."""
 
 import asyncio
+import contextlib
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -56,6 +57,12 @@ class _Child:
     def status(self) -> ActorStatus:
         length = self.queue_length() if self.queue_length else 0
         return ActorStatus(self.name, self.running, self.restarts, self.last_error, length)
+
+
+def _drop_cancellation(task: asyncio.Task[None]) -> None:
+    """A task keeps its CancelledError until somebody asks, and its traceback leads back to the task."""
+    with contextlib.suppress(asyncio.CancelledError):
+        task.exception()
 
 
 class Supervisor:
@@ -168,6 +175,7 @@ class Supervisor:
         if task is not None:
             task.cancel()
             task.add_done_callback(lambda _: self._children.pop(name, None))
+            task.add_done_callback(_drop_cancellation)
 
     def status(self) -> list[ActorStatus]:
         """The state of every task, in the order of their start."""
@@ -192,7 +200,9 @@ class Supervisor:
                 done, _ = await asyncio.wait([child.task], timeout=STOP_SECONDS)
             if not done:
                 log.error("did not stop when cancelled", actor=child.name, seconds=STOP_SECONDS)
-            elif not child.task.cancelled() and (error := child.task.exception()) is not None:
+            elif child.task.cancelled():
+                _drop_cancellation(child.task)
+            elif (error := child.task.exception()) is not None:
                 log.error("crashed while stopping", error, actor=child.name)
         if cancelled is not None:
             raise cancelled

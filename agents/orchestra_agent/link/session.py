@@ -152,6 +152,8 @@ class MasterSession:
             self._ways.leave_for_better(way)
             return wait_ms
         except BROKEN as error:
+            # The call and the stream's tasks keep the error, whose traceback would close a cycle.
+            error.__traceback__ = None
             return self._broke(way, error, is_synced=stream is not None and stream.is_synced)
         finally:
             self._connected, self.stub = False, None

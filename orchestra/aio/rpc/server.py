@@ -231,6 +231,8 @@ class _Calls:
                         (*context.trailing_metadata(), (MASTER_TIME, str(self._wall_ns())))
                     )
                 return answer
+            except Aborted:
+                raise
             except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                 await self._fail(method, context, error)
 
@@ -243,7 +245,12 @@ class _Calls:
                     self._refuse_when_stopping()
                     return await inner(requests, context)
                 except asyncio.CancelledError as error:
-                    await self._cancelled(context, error)
+                    if error.args != (_ENDED,):
+                        # A call that its caller has cancelled needs no answer.
+                        raise
+                    await self._ended(context)
+                except Aborted:
+                    raise
                 except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                     await self._fail(method, context, error)
 
@@ -259,7 +266,12 @@ class _Calls:
                             await context.write(response)
                     self._count(method, "OK")
                 except asyncio.CancelledError as error:
-                    await self._cancelled(context, error)
+                    if error.args != (_ENDED,):
+                        # A call that its caller has cancelled needs no answer.
+                        raise
+                    await self._ended(context)
+                except Aborted:
+                    raise
                 except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                     await self._fail(method, context, error)
 
@@ -274,16 +286,12 @@ class _Calls:
         if self._stopping:
             raise Unavailable("the master is stopping: dial again", retry_after_ms=100)
 
-    async def _cancelled(self, context: Context, error: asyncio.CancelledError) -> NoReturn:
-        """Answers a call that end_call() cancelled. One that its caller cancelled needs no answer."""
-        if error.args != (_ENDED,):
-            raise error
+    async def _ended(self, context: Context) -> NoReturn:
+        """Answers a call that end_call() has cancelled."""
         cause = "the master is stopping" if self._stopping else "the master has ended this call"
         await abort(context, Unavailable(f"{cause}: dial again", retry_after_ms=100))
 
     async def _fail(self, method: str, context: Context, error: Exception) -> None:
-        if isinstance(error, Aborted):
-            raise error
         api_error = self._api_error(method, error)
         self._count(method, code_of(api_error).name)
         await abort(context, api_error)

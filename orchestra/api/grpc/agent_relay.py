@@ -128,7 +128,9 @@ class AgentRelay:
         try:
             # Shielded: a read that is cancelled would break the call.
             await asyncio.shield(down)
-        except CallError:
+        except CallError as error:
+            # The call keeps its error, whose traceback would close a cycle.
+            error.__traceback__ = None
             if relayed.is_outdated:
                 raise Unavailable("another master leads now: call again") from None
             raise

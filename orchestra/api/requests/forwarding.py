@@ -122,7 +122,8 @@ class Forwarding:
         try:
             yield call
         except CallError as error:
-            await self._raise(error, context)
+            # The call keeps its error, whose traceback would close a cycle.
+            await self._raise(error.with_traceback(None), context)
         finally:
             call.cancel()
             await self._release(channel)

@@ -197,7 +197,7 @@ class Outbox:
             self._wake.clear()
             if self._closed:
                 if self._reason is not None:
-                    raise self._reason
+                    raise self._take_reason()
                 return
             # Later messages have to stay behind later orders.
             messages = len(self._messages)
@@ -209,6 +209,12 @@ class Outbox:
             for _ in range(messages):
                 with self._stall_timer():
                     yield self._messages.popleft()
+
+    def _take_reason(self) -> ApiError:
+        """Its traceback will refer to this outbox, which therefore must not refer to it."""
+        reason, self._reason = self._reason, None
+        assert reason is not None
+        return reason
 
     async def _take_orders(self) -> Iterable[bytes]:
         """Returns all that the agent lacks, as encoded MasterMessages."""

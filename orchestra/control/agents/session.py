@@ -105,7 +105,12 @@ class AgentSession:
 
     async def __aexit__(self, *_: object) -> None:
         self.pod_reports.on_work = None
-        await self.tasks.stop()
+        try:
+            await self.tasks.stop()
+        finally:
+            # They refer to this session. A master frees old objects only if they are in no cycle.
+            for task in self.tasks.status():
+                self.tasks.forget(task.name)
 
     def _write_statuses(self) -> None:
         if not self._statuses:
