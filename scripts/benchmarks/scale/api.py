@@ -51,7 +51,9 @@ class Api:
                 self._session.request(method, url, data=data, headers=headers) as answer,
             ):
                 if not answer.ok:
-                    said = (await answer.read())[:300].decode(errors="replace").strip()
+                    said = "".join(
+                        filter(str.isprintable, (await answer.read())[:300].decode(errors="ignore"))
+                    )
                     raise CallFailed(f"{method} {url}: {answer.status} {said}", answer.status)
                 yield answer
         except (aiohttp.ClientError, TimeoutError, asyncio.IncompleteReadError) as error:

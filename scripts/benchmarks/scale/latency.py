@@ -18,9 +18,8 @@ from scripts.benchmarks.scale.api import Api, CallFailed
 from scripts.benchmarks.scale.filling import PROBES
 from scripts.benchmarks.scale.progress import say
 
-# The time between two probe pods, and between two lists. Lists take turns.
+# The time between two probe pods.
 _POD_SECONDS = 0.2
-_LIST_SECONDS = 0.5
 # No call begins while those of so many seconds are under way. More would only keep a slow server from recovering.
 _BACKLOG_SECONDS = 4.0
 _WARM_UP_ROUNDS = 6
@@ -80,7 +79,7 @@ class Latencies:
         self._failed.clear()
 
     @contextlib.asynccontextmanager
-    async def measuring(self) -> AsyncIterator[None]:
+    async def measuring(self, lists_per_s: float) -> AsyncIterator[None]:
         """Calls during the block, and waits at its end for the calls that are under way."""
 
         async def repeat(seconds: float, call: Callable[[int], Coroutine[Any, Any, None]]) -> None:
@@ -96,7 +95,7 @@ class Latencies:
         async with asyncio.TaskGroup() as tasks:
             clocks = [
                 tasks.create_task(repeat(_POD_SECONDS, self._pod)),
-                tasks.create_task(repeat(_LIST_SECONDS, self._list)),
+                tasks.create_task(repeat(1 / lists_per_s, self._list)),
             ]
             yield
             for each in clocks:

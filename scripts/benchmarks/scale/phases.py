@@ -15,6 +15,9 @@ from scripts.benchmarks.scale.model import LAWS
 from scripts.benchmarks.scale.progress import count_up, say
 from scripts.benchmarks.scale.usage import NODES, Reading
 
+# Five kinds of lists take turns. They are rare during the filling, from which they take processor time.
+_FILL_LISTS_PER_S, _FULL_LISTS_PER_S = 0.5, 4.0
+
 
 @dataclass(slots=True)
 class Results:
@@ -80,6 +83,8 @@ class Phases:
                     "mb": round(used.mb),
                     "peak_mb": round(used.peak_mb),
                 }
+                if name in reading.terms:
+                    notes["term"] = reading.terms[name]
                 for clock, turns in reading.turns.get(name, {}).items():
                     notes[f"turns_over_20_{clock}_ms"] = turns.over_20_ms
                     notes[f"longest_{clock}_ms"] = round(turns.longest_s * 1000)
@@ -123,7 +128,9 @@ class Phases:
         await latencies.warm_up()
         async with filling.ready_pods(api) as ready, self._metered("fill"):
             try:
-                async with latencies.measuring() if timing_calls else contextlib.nullcontext():
+                async with (
+                    latencies.measuring(_FILL_LISTS_PER_S) if timing_calls else contextlib.nullcontext()
+                ):
                     began = time.monotonic()
                     try:
                         await filling.fill(api, self._applications, ready)
@@ -162,7 +169,7 @@ class Phases:
         latencies = Latencies(self._cluster.api, self._applications, self._nodes)
         await latencies.warm_up()
         async with self._metered("api"):
-            async with latencies.measuring():
+            async with latencies.measuring(_FULL_LISTS_PER_S):
                 await asyncio.sleep(self._seconds)
             for figure in latencies.figures():
                 self._report(figure)

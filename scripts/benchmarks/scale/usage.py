@@ -77,6 +77,8 @@ class Reading:
     # By group and clock.
     turns: Mapping[str, Mapping[str, Turns]]
     pids: Mapping[str, Sequence[int]]
+    # Raft's term at each master, which shows elections that no phase has asked for.
+    terms: Mapping[str, int]
 
     def since(self, before: "Reading") -> "Reading":
         """The rise of the counters, with the newer memory. A group that was restarted counts from then."""
@@ -85,7 +87,7 @@ class Reading:
             used[name] = used[name]._replace(cpu_s=max(0, used[name].cpu_s - before.used[name].cpu_s))
             if (new := turns.get(name)) and (old := before.turns.get(name)):
                 turns[name] = {clock: new[clock].since(old[clock]) for clock in new}
-        return Reading(self.seconds - before.seconds, used, turns, self.pids)
+        return Reading(self.seconds - before.seconds, used, turns, self.pids, self.terms)
 
     @property
     def control_plane(self) -> list[Used]:
@@ -105,15 +107,16 @@ class Meter:
 
     async def read(self) -> Reading:
         """The counters now. A master that does not answer has no turns."""
-        now, pids, turns = time.monotonic(), self.groups(), {}
+        now, pids, turns, terms = time.monotonic(), self.groups(), {}, {}
         used = {name: _used(roots) for name, roots in pids.items()}
         for name in self.masters.keys() & pids.keys():
             try:
                 metrics = await self.metrics(name)
                 turns[name] = {clock: _turns(metrics, metric) for clock, metric in _TURNS.items()}
+                terms[name] = round(max(series(metrics, "orchestra_raft_term"), default=0))
             except CallFailed as error:
                 say(f"the metrics of {name} are missing: {error}")
-        return Reading(now, used, turns, pids)
+        return Reading(now, used, turns, pids, terms)
 
     async def metrics(self, master: str) -> str:
         """A master's metrics. Raises: CallFailed."""
