@@ -57,17 +57,21 @@ class _Pods:
         self.watching.add_done_callback(lambda _: self._changed.set())
 
     async def _watch(self) -> None:
-        """Follows the pods until it is cancelled."""
-        async with self._session.get(_PODS, params={"watch": "true"}) as answer:
-            async for line in answer.content:
-                now, event = time.perf_counter(), json.loads(line)
-                name = event["object"]["metadata"]["name"]
-                if event["type"] == "DELETED":
-                    self._running.pop(name, None)
-                elif event["object"]["status"]["phase"] == "Running":
-                    self._running.setdefault(name, now)
-                self._changed.set()
-        raise RuntimeError("the server has ended the watch of pods")
+        """Follows the pods until it is cancelled. kube-apiserver ends a watch that falls behind."""
+        query = {"watch": "true"}
+        while True:
+            async with self._session.get(_PODS, params=query) as answer:
+                async for line in answer.content:
+                    now, event = time.perf_counter(), json.loads(line)
+                    if event["type"] == "ERROR":
+                        raise RuntimeError(f"the watch of pods has failed: {event['object']['message']}")
+                    metadata = event["object"]["metadata"]
+                    query["resourceVersion"] = metadata["resourceVersion"]
+                    if event["type"] == "DELETED":
+                        self._running.pop(metadata["name"], None)
+                    elif event["object"]["status"]["phase"] == "Running":
+                        self._running.setdefault(metadata["name"], now)
+                    self._changed.set()
 
     async def start(self, name: str) -> float:
         """Creates a pod. Returns the seconds until it is seen Running."""
