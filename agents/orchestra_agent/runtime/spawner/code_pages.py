@@ -42,8 +42,8 @@ def take_page_faults() -> None:
     """Takes the page faults that follow a fork now, so that they do not delay a container's start.
 
     Parent and child share their memory until they write to it, and Python writes a reference count whenever
-    it uses an object. Copying all pages at once also takes less time than a fault for each. Before Linux 5.14
-    this does nothing.
+    it uses an object. This copies more pages than a start needs, so it is only for idle times. Before
+    Linux 5.14 it does nothing.
     """
     with open("/proc/self/maps", "rb") as file:
         lines = [line for line in file if b" rw-p " in line]

@@ -60,7 +60,7 @@ class PreforkedProcesses:
         wanted = [self.of_kind(for_image=kind) for kind in list(self._by_kind) or [False]]
         missing = [each for each in wanted if not each.pid]
         for each in missing:
-            each.fork(pid_namespaces, node)
+            each.fork(pid_namespaces, node, has_time=has_time)
         if missing and has_time:
             take_page_faults()
 
@@ -101,8 +101,8 @@ class PreforkedProcess:
         # The node's mounts when it was forked. An image shows none of them.
         self._host_mounts: list[str] = []
 
-    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs) -> None:
-        """Forks it, if there is none. Raises: OSError."""
+    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool = False) -> None:
+        """Forks it, if there is none. has_time: no container is about to start. Raises: OSError."""
         if self.pid:
             return
         node.share()
@@ -117,7 +117,7 @@ class PreforkedProcess:
                 with pid_namespaces.entered(namespace):
                     self.pid = os.fork()
                     if self.pid == 0:
-                        _wait(its_socket, node, for_image=self._for_image)
+                        _wait(its_socket, node, for_image=self._for_image, has_time=has_time)
             finally:
                 if namespace >= 0:
                     os.close(namespace)
@@ -203,7 +203,7 @@ class PreforkedProcess:
         self._forget()
 
 
-def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool) -> None:
+def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time: bool) -> None:
     """Waits for a container's request and becomes that container. Never returns."""
     try:
         # Copies of other containers' pipes would keep them open.
@@ -213,7 +213,8 @@ def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool) -> None:
             child.begin(node, {"base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)
-        take_page_faults()
+        if has_time:
+            take_page_faults()
         data, fds, _, _ = socket.recv_fds(spawner, _MESSAGE_MAX, _DESCRIPTORS_MAX)
         if data:
             for fd in fds:
