@@ -68,8 +68,11 @@ def _sessions(agents: list[SimulatedAgent]) -> list[int]:
 
 async def _hand_over(cluster: LocalCluster, client: Client, agents: list[SimulatedAgent]) -> None:
     """Each master leads once, so the real agent's master follows at least once."""
-    connections, leader = [each.connections for each in agents], (await cluster.leader()).name
-    for name in sorted(cluster.servers.keys() - {leader}):
+    connections = [each.connections for each in agents]
+    for _ in range(2):
+        # The masters may have moved the lead by themselves, and a handover to the leader changes nothing.
+        names = list(cluster.servers)
+        name = names[names.index((await cluster.leader()).name) - 1]
         sessions = _sessions(agents)
         await client.move_leader(name)
         await _all_are_back(client, agents, sessions)
