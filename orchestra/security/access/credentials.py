@@ -33,6 +33,8 @@ class Credentials:
 
     def named(self, type_: int, name: str) -> list[Credential]:
         """From the cache."""
+        if type_ == Credential.NODE:
+            return [self._records.by_id[id_] for id_ in self._records.by_node.get(name, ())]
         return [each for each in self._records.by_id.values() if (each.type, each.name) == (type_, name)]
 
     async def create(self, wanted: Credential, ttl_seconds: int) -> tuple[Credential, str]:

@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
-from orchestra.base.errors import BadRequest, Conflict, OrchestraError
+from orchestra.base.errors import BadRequest, Conflict, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
@@ -30,6 +32,17 @@ _TRIES: Final = 64
 
 # The credentials to write, and those to remove.
 CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
+# A transaction has at most 128 operations, and one of them marks the change.
+_CHANGED_MAX: Final = 127
+
+
+@dataclass(slots=True, eq=False)
+class _Wanted:
+    """A caller's plan, and what it has made of the cache. `is_settled` says that this outcome is final."""
+
+    plan: Callable[[], CredentialChange]
+    outcome: CredentialChange | OrchestraError = ((), ())
+    is_settled: bool = False
 
 
 class Records:
@@ -54,6 +67,7 @@ class Records:
         self._revision = 0
         self._advanced = asyncio.Event()
         self._writing = asyncio.Lock()
+        self._wanted: dict[_Wanted, None] = {}
         self._is_registered = False
 
     def now_seconds(self) -> int:
@@ -102,14 +116,20 @@ class Records:
 
     def _take_credential(self, kv: KeyValue) -> None:
         id_ = kv.key.removeprefix(layout.CREDENTIALS).decode(errors="replace")
+        self._set(id_, None)
+        if kv.value:
+            self._set(id_, pb.Credential.FromString(kv.value))
+        else:
+            self.on_removal()
+
+    def _set(self, id_: str, new: pb.Credential | None) -> None:
         if (old := self.by_id.pop(id_, None)) is not None:
             self.by_key.pop(old.public_key, None)
             if others := tuple(each for each in self.by_node.pop(old.name, ()) if each != id_):
                 self.by_node[old.name] = others
-        if not kv.value:
-            self.on_removal()
+        if new is None:
             return
-        new = self.by_id[id_] = pb.Credential.FromString(kv.value)
+        self.by_id[id_] = new
         if new.public_key:
             self.by_key[new.public_key] = new
         if new.type == pb.Credential.NODE:
@@ -132,16 +152,79 @@ class Records:
             await self._advanced.wait()
 
     async def change_credentials(self, plan: Callable[[], CredentialChange]) -> CredentialChange:
-        """Writes what `plan` makes of the cache, atomically, and returns it. Raises: ApiError."""
-        async with self._writing:
-            for _ in range(_TRIES):
-                unchanged = Compare(layout.CHANGES, Target.MOD, Result.EQUAL, await self.catch_up())
-                written, removed = plan()
-                ops: list[Op] = [Put(_key(each), each.SerializeToString()) for each in written]
-                ops += [DeleteRange(_key(each)) for each in removed]
-                if not ops or await self._commit(unchanged, ops):
-                    return written, removed
-        raise Conflict("other masters keep changing the credentials: try again")
+        """Writes what `plan` makes of the cache, atomically, and returns it. Raises: ApiError.
+
+        Calls that wait for each other share a transaction, so that thousands of machines can join at once.
+        """
+        wanted = _Wanted(plan)
+        self._wanted[wanted] = None
+        try:
+            async with self._writing:
+                for _ in range(_TRIES):
+                    if wanted.is_settled:
+                        break
+                    await self._write_wanted()
+        finally:
+            self._wanted.pop(wanted, None)
+        if not wanted.is_settled:
+            raise Conflict("other masters keep changing the credentials: try again")
+        if isinstance(wanted.outcome, OrchestraError):
+            raise wanted.outcome
+        return wanted.outcome
+
+    async def _write_wanted(self) -> None:
+        """Tries once to write the oldest plans that wait."""
+        unchanged = Compare(layout.CHANGES, Target.MOD, Result.EQUAL, await self.catch_up())
+        planned, changed = self._plan_together()
+        ops: list[Op] = [
+            Put(_key(id_), new.SerializeToString()) if new is not None else DeleteRange(_key(id_))
+            for id_, new in changed.items()
+        ]
+        try:
+            if ops and not await self._commit(unchanged, ops):
+                return
+        except BaseException:
+            # The transaction may have been applied, so no plan of it may run again.
+            for each in planned:
+                each.outcome = Unavailable("the master cannot tell whether the credentials were stored")
+            self._settle(planned)
+            raise
+        self._settle(planned)
+
+    def _settle(self, planned: Sequence[_Wanted]) -> None:
+        for each in planned:
+            each.is_settled = True
+            self._wanted.pop(each, None)
+
+    def _plan_together(self) -> tuple[list[_Wanted], dict[str, pb.Credential | None]]:
+        """Runs each plan on the cache as those before it would leave it, and then restores the cache."""
+        planned: list[_Wanted] = []
+        changed: dict[str, pb.Credential | None] = {}
+        before: dict[str, pb.Credential | None] = {}
+        try:
+            for wanted in islice(self._wanted, _CHANGED_MAX):
+                written: Sequence[pb.Credential] = ()
+                removed: Sequence[pb.Credential] = ()
+                try:
+                    wanted.outcome = written, removed = wanted.plan()
+                except OrchestraError as error:
+                    wanted.outcome = error
+                if planned and len(changed) + len(written) + len(removed) > _CHANGED_MAX:
+                    break
+                planned.append(wanted)
+                for id_, new in [
+                    *((each.id, each) for each in written),
+                    *((each.id, None) for each in removed),
+                ]:
+                    before.setdefault(id_, self.by_id.get(id_))
+                    changed[id_] = new
+                    self._set(id_, new)
+        finally:
+            for id_ in before:
+                self._set(id_, None)
+            for id_, old in before.items():
+                self._set(id_, old)
+        return planned, changed
 
     async def change_trust(self, change: Callable[[pb.Trust, pb.Keyring], None]) -> None:
         """Has `change` edit copies of the newest record and this master's keyring. Raises: ApiError."""
@@ -214,5 +297,5 @@ class Records:
         self._is_registered = True
 
 
-def _key(credential: pb.Credential) -> bytes:
-    return layout.CREDENTIALS + credential.id.encode()
+def _key(id_: str) -> bytes:
+    return layout.CREDENTIALS + id_.encode()
