@@ -249,7 +249,7 @@ class Driver:
         self._links.tick()
         self._reads.ask_again(self.core)
         self._forwarding.resend(self._loop.time() - self._resend_seconds)
-        self.leadership.tick()
+        self.leadership.tick(self._ticking.late_seconds)
         self._events.ticked()
 
     def _send_proposals(self) -> None:

@@ -18,6 +18,8 @@ PROBE_SECONDS: Final = 1.0
 SAMPLES: Final = 5
 # With a lower latency a leader keeps its leadership: a sync of the disk takes as long.
 HIGH_SECONDS: Final = 0.05
+# A member whose tick comes this late is busy. For PROBE_SECONDS its round trips say nothing of the network.
+LATE_SECONDS: Final = HIGH_SECONDS / 10
 # The successor's latency is lower by this factor at least.
 FACTOR: Final = 2
 # How long a member leads at least before it transfers; doubled with each transfer.
@@ -36,7 +38,7 @@ class LeaderPlacement:
         self._round_trips: dict[int, deque[float]] = {}
         # Each peer's own quorum latency, and when it was received.
         self._peers: dict[int, tuple[float, float]] = {}
-        self._probe_at = 0.0
+        self._probe_at = self._busy_until = 0.0
         self._wanted_until = 0.0
         self._leads_since: float | None = None
         self._rest = REST_SECONDS
@@ -71,10 +73,17 @@ class LeaderPlacement:
             self._wanted_until = now + 3 * PROBE_SECONDS
         return Echo(self._own, probe.frm, probe.sent_us, _us(self.quorum_latency(voters)))
 
+    def ticked(self, now: float, late_seconds: float) -> None:
+        """Notes how late a tick was. The work that delays a leader would delay its successor too."""
+        if late_seconds > LATE_SECONDS:
+            self._busy_until = now + PROBE_SECONDS
+
     def echoed(self, echo: Echo, now: float) -> None:
         """Takes the answer to a probe."""
         times = self._round_trips.setdefault(echo.frm, deque(maxlen=SAMPLES))
-        times.append(max(now - echo.sent_us / 1_000_000, 0.0))
+        seconds = max(now - echo.sent_us / 1_000_000, 0.0)
+        if now >= self._busy_until or seconds < HIGH_SECONDS:
+            times.append(seconds)
         if echo.latency_us:
             self._peers[echo.frm] = echo.latency_us / 1_000_000, now
 

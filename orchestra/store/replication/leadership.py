@@ -50,10 +50,11 @@ class Leadership:
         if echo.slow_write_ms:
             self._slow_seconds[echo.frm] = echo.slow_write_ms / 1000
 
-    def tick(self) -> None:
+    def tick(self, late_seconds: float) -> None:
         """Sends the probes that are due, and hands the leadership over if there is a reason."""
         core, placement, now = self._core, self._placement, self._time()
         leads, voters = core.role is Role.LEADER, core.configuration.voters
+        placement.ticked(now, late_seconds)
         self._links.send(placement.probes(now, voters, leads=leads))
         if not leads:
             self._slow_seconds.clear()

@@ -11,6 +11,8 @@ class Ticking:
 
     def __init__(self, seconds: float, wake: Callable[[], None]) -> None:
         self.due = False
+        # How long after its time the last tick came.
+        self.late_seconds = 0.0
         self._seconds = seconds
         self._wake = wake
         self._loop = asyncio.get_running_loop()
@@ -32,8 +34,8 @@ class Ticking:
 
     def _fire(self) -> None:
         assert self._timer is not None
-        late = self._loop.time() - self._timer.when() > self._seconds
-        self._skipped = late and not self._skipped
+        self.late_seconds = self._loop.time() - self._timer.when()
+        self._skipped = self.late_seconds > self._seconds and not self._skipped
         if not self._skipped:
             self.due = True
             self._wake()

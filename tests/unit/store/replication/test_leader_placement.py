@@ -101,3 +101,13 @@ def test_latency_is_unknown_before_enough_samples() -> None:
     assert placement.quorum_latency(VOTERS) == 0.0
     assert placement.quorum_latency({1}) == 0.0
     assert placement.successor(1000.0, VOTERS) == 0
+
+
+def test_a_leader_whose_own_work_delays_the_echoes_stays() -> None:
+    members = Members(between(0.2, 0.2, 0.001))
+    for _ in range(600):
+        members.members[1].ticked(members.now, late_seconds=0.02)
+        members.run(0.1)
+    assert not members.moves
+    members.run(2 * REST_SECONDS)
+    assert len(members.moves) == 1
