@@ -10,8 +10,8 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-# The end of an agent's session takes about 0.1 ms.
-BATCH: Final = 48
+# The end of an agent's session takes about 0.5 ms, in steps that overlap with those of later batches.
+BATCH: Final = 16
 
 
 def in_batches(items: Iterable[T], act: Callable[[T], object]) -> None:

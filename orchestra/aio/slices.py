@@ -16,7 +16,8 @@ from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-SLICE_SECONDS: Final = 0.005
+# There are three allowances, and a step that writes takes as long again when its answer comes.
+SLICE_SECONDS: Final = 0.003
 # The allowance of a loop that reads no clock, so that a simulation repeats exactly.
 SLICE_STEPS: Final = 64
 # How many waiting tasks wake in one turn. Those for which the allowance does not suffice stay first in line.

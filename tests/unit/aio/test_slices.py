@@ -6,7 +6,11 @@ from orchestra.aio.slices import SLICE_STEPS, give_way, sliced
 async def steps_by_turn(work):
     """Runs the coroutines that `work(step)` returns. Returns the labels of the steps that each turn has seen."""
     loop, turns = asyncio.get_running_loop(), [[]]
-    all_done = asyncio.gather(*work(lambda label: turns[-1].append(label)))
+
+    def step(label):
+        turns[-1].append(label)
+
+    all_done = asyncio.gather(*work(step))
 
     def next_turn():
         turns.append([])

@@ -18,6 +18,9 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 from orchestra.store.events import Recorder
 
+# More creates at once would crowd out the bindings and the status reports of the pods that exist already.
+CREATES_AT_ONCE = 32
+
 
 @dataclass(slots=True)
 class PodChanges:
@@ -95,7 +98,7 @@ class PodControl:
                 if not is_namespace_terminating(failed):
                     self._recorder.record(owner, "Warning", "FailedCreate", f"Error creating: {failed}")
                 raise failed
-            start, size = start + size, size * 2
+            start, size = start + size, min(size * 2, CREATES_AT_ONCE)
 
     async def _delete(self, owner: ApiObject, pod: core.Pod, changes: PodChanges) -> None:
         try:
