@@ -138,7 +138,10 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             end = tmp_path / "end"
             for address in (FIRST, SECOND):
                 await until_answered(site, f"http://{address}:31080/")
-            asking = await site.python(ASKS, f"http://{FIRST}:31080/ http://{SECOND}:31080/", str(end))
+            # An agent of 0.3.0 serves its node ports itself, so they are closed while it restarts.
+            first_end = tmp_path / "first-end" if release.name == "0.3.0" else end
+            asking_first = await site.python(ASKS, f"http://{FIRST}:31080/", str(first_end))
+            asking_second = await site.python(ASKS, f"http://{SECOND}:31080/", str(end))
             await site.printed("create", "configmap", "written", "-s", SERVER)
             writing = await site.python(WRITES, SERVER, str(end))
             for number, name in enumerate(MASTERS):
@@ -166,6 +169,9 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             # The released agent under today's masters, and then today's in its place.
             for upgraded in (False, True):
                 if upgraded:
+                    if first_end != end:
+                        first_end.touch()
+                        await asking_first.wait()
                     await site.stop("n1")
                     await start_agent(site, "n1", FIRST, 21000)
                     ready = "wait", "node/n1", "--for=condition=Ready", "-s", SERVER
@@ -176,7 +182,7 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             sets = await site.printed("get", "rs", "-n", "shop", "-o", "name", "-s", SERVER)
             assert sets.count("/limited-") == 1
             end.touch()
-            for traffic in (asking, writing):
+            for traffic in (asking_first, asking_second, writing):
                 answered, wrong = await traffic.communicate()
                 assert not wrong, wrong.decode()
                 assert int(answered) > 10

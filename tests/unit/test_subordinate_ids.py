@@ -32,7 +32,7 @@ def test_one_sentence_says_what_to_do(tmp_path: Path, monkeypatch: pytest.Monkey
     ids = tmp_path / "ids"
     for name in ("_USERS", "_GROUPS"):
         monkeypatch.setattr(rootless, name, ids)
-    monkeypatch.setattr("shutil.which", lambda name, path: name if name == "nft" else None)
+    monkeypatch.setattr(rootless, "program", lambda name: name if name == "nft" else "")
     ids.write_text("another user:100000:65536\n")
     no_range = rootless.why_no_ids()
     assert "`sudo usermod --add-subuids 165536-231071 --add-subgids 165536-231071 " in no_range
