@@ -196,22 +196,12 @@ class ObjectCache:
         of_owners: the values stay the same while the object's owner references do.
         A second index of the same name is taken to be the same.
         """
-        if (index := self._new_index(name, by, sparse, of_owners)) is not None:
-            for entries in self._entries.values():
-                for entry in entries.values():
-                    index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
-
-    async def add_index_in_slices(self, name: str, by: IndexBy) -> None:
-        """Does what `add_index` does, for a cache that may be large. The index is complete at the return."""
-        index = self._new_index(name, by, False, False) or self._indexes[name]
-        async for entry in self._each_entry():
-            index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
-
-    def _new_index(self, name: str, by: IndexBy, sparse: bool, of_owners: bool) -> _Index | None:
         if name in self._indexes:
-            return None
+            return
         index = self._indexes[name] = _Index(name, 1 << len(self._indexes), by, sparse, of_owners)
-        return index
+        for entries in self._entries.values():
+            for entry in entries.values():
+                index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
 
     def put(self, key: Key, new: ApiObject | None, stored: bytes = b"", revision: int = 0) -> int:
         """Stores an object's new state, None for a deleted one. Returns the parts that may differ."""

@@ -188,14 +188,3 @@ async def test_new_agents_spread_over_the_masters() -> None:
             await until(lambda: one.liveness.connected_count() == len(agents))
             assert {each.session.masters[0] for each in agents} == {each.address for each in every}
             assert two.server._agents.relayed + three.server._agents.relayed < len(agents)
-
-
-async def test_a_master_that_always_holds_redirects_no_agent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(welcomes, "pace_of", lambda *_: SMALL)
-    async with masters(2) as every:
-        one, two = every
-        two.server._agents._always_holds = True
-        one.lead(every)
-        async with running(node := SimulatedAgent("n1", "127.0.0.1", two.address)):
-            await run_pods(one, "a")
-            assert (node.connections, two.server._agents.relayed) == (1, 1)

@@ -42,8 +42,7 @@ class AgentsService:
     """Lives as long as the master's process; open() and close() follow its leadership.
 
     name: this master's. leader: the current leader. leader_changed: waits until that changes; without it,
-    only this master's own election is waited for. always_holds: it redirects no agent, whatever the size of
-    the cluster and the version of the agent.
+    only this master's own election is waited for.
     Bound: SESSIONS_MAX agents wait for a leader, HELD_SECONDS each.
     """
 
@@ -53,14 +52,11 @@ class AgentsService:
         leader: Callable[[], Leader | None],
         leader_changed: Changed | None = None,
         forwarding: Forwarding | None = None,
-        *,
-        always_holds: bool = False,
     ) -> None:
         self._forwarding = forwarding or Forwarding(name, leader)
         self._sessions = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        self._always_holds = always_holds
         self._watch = LeaderWatch(leader_changed, self._end_outdated)
         self._hub: AgentHub | None = None
         self._calls: set[asyncio.Task[Any]] = set()
@@ -99,10 +95,10 @@ class AgentsService:
     async def Session(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[Any, None]:
         metadata = {key: str(value) for key, value in context.invocation_metadata()}
         lost, relay = metadata.get(LOST_MASTER, ""), metadata.get(FORWARDED_BY, "")
-        if HELD in metadata:
+        is_held = HELD in metadata
+        if is_held:
             # The agent may wait in line. For its own connection, the Welcome then sets the keep-alive.
             context.origin().keepalive = PATIENT_KEEPALIVE
-        is_held = HELD in metadata or self._always_holds
         if not is_held and (other := await self._leader_to_relay_to(lost, context)):
             log.info("relaying an agent that does not reach the leader", leader=lost)
             with self._watch:
@@ -118,7 +114,7 @@ class AgentsService:
             yield _refused("no master leads now: dial again", "", retry_ms=RETRY_MS)
         elif not is_held:
             yield _refused(f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0)
-        elif relay and not self._always_holds:
+        elif relay:
             # A redirect would take the agent away from the master that holds it.
             raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
         else:

@@ -55,7 +55,6 @@ class ApiServer:
     leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
     external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
     registry: None if this master keeps no images. web: answers the port's other requests.
-    always_holds: see AgentsService.
     """
 
     def __init__(
@@ -71,7 +70,6 @@ class ApiServer:
         tls: TlsFor = no_tls,
         web: Web | None = None,
         registry: RegistryService | None = None,
-        always_holds: bool = False,
     ) -> None:
         self.objects = ObjectsService(objects)
         self._store = objects
@@ -79,9 +77,7 @@ class ApiServer:
         self._forwarding = Forwarding(info.name, leader, tls)
         # Returns the signer of the tokens that the calling node gets with its pods.
         self.token_signer: Callable[[Informers], FirstToken] = lambda informers: no_token
-        self._agents = AgentsService(
-            info.name, leader, leader_changed, self._forwarding, always_holds=always_holds
-        )
+        self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
             translate={StoreUnavailable: api_error},
             keepalive=keepalive,

@@ -105,15 +105,10 @@ async def test_a_late_subscriber_and_a_late_index_miss_no_change(objects, store)
         await objects.create(pod("p000"))
 
     async with running(Informer(objects, POD)) as informer:
-        await asyncio.gather(
-            informer.subscribe_in_slices(handler),
-            informer.add_index_in_slices("a", lambda obj: [obj.metadata.labels.get("a", "")]),
-            churn(),
-        )
+        await asyncio.gather(informer.subscribe_in_slices(handler), churn())
         await informer.wait_revision(store.revision)
         assert not wrong
         assert told == {obj.metadata.name: obj for obj in informer.list()}
-        assert (informer.count_in("a", "b"), informer.count_in("a", "")) == (2, MANY - 4)
 
 
 async def test_a_subscriber_is_spared_the_updates_of_other_parts(objects, store):
