@@ -3,7 +3,8 @@
 A collection stops all threads while it visits the objects of its generations. So these are kept small: what
 has survived is frozen, and no later collection visits it. Reference counting still frees a frozen object, but
 not a cycle of them. To bound that leak, one full pass runs when the heap has grown by half beyond what new
-keys and connections explain. A process whose old objects die without cycles never has one.
+keys and connections explain. A large heap has to triple, because its pass takes seconds. A process whose old
+objects die without cycles never has one.
 """
 
 import asyncio
@@ -30,6 +31,8 @@ _NEVER: Final = 2**31 - 1
 # The heap is measured in blocks of Python's allocator, after this many collections by the timer.
 _MEASURE_EVERY: Final = 20
 _GROWTH: Final = 1.5
+_LARGE_BLOCKS: Final = 2_000_000
+_LARGE_GROWTH: Final = 3.0
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
 
@@ -96,7 +99,8 @@ class Collector:
         return self.records() * _BLOCKS_PER_RECORD + self._connections * _BLOCKS_PER_CONNECTION
 
     def _allowed(self) -> float:
-        return _GROWTH * (self._blocks + max(self._explained() - self._explained_then, 0))
+        expected = self._blocks + max(self._explained() - self._explained_then, 0)
+        return expected * (_LARGE_GROWTH if expected > _LARGE_BLOCKS else _GROWTH)
 
 
 def _freeze_burst(phase: str, info: dict[str, Any]) -> None:

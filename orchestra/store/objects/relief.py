@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from orchestra.store.objects.authors import AUTHOR, Author
@@ -19,39 +19,55 @@ async def run_workers(step: Callable[[], Awaitable[object]], count: int, author:
 
     A relieved worker finishes its step and ends. So steps may overlap even if `count` is 1.
     """
-    loop, relieved = asyncio.get_running_loop(), 0
-
-    async def work() -> None:
-        nonlocal relieved
-        is_on_duty = True
-
-        def relieve() -> None:
-            nonlocal is_on_duty, relieved
-            if is_on_duty and relieved < RELIEVED_MAX and not (task is None or task.cancelling()):
-                is_on_duty, relieved = False, relieved + 1
-                group.create_task(work())
-
-        @contextmanager
-        def waiting() -> Iterator[None]:
-            timer = loop.call_later(RELIEF_SECONDS, relieve)
-            try:
-                with author.waiting():
-                    yield
-            finally:
-                timer.cancel()
-
-        task = asyncio.current_task()
-        AUTHOR.set(replace(author, waiting=waiting))
-        try:
-            while is_on_duty:
-                await step()
-        finally:
-            is_on_duty = False
-        relieved -= 1
-
-    async with asyncio.TaskGroup() as group:
+    async with asyncio.TaskGroup() as tasks:
+        crew = _Crew(step, author, tasks)
         for _ in range(count):
-            group.create_task(work())
+            tasks.create_task(_Worker(crew).run())
+
+
+@dataclass(slots=True)
+class _Crew:
+    step: Callable[[], Awaitable[object]]
+    author: Author
+    tasks: asyncio.TaskGroup
+    relieved: int = 0
+
+
+class _Worker:
+    """One task of a crew. It leaves no reference cycle, which a master's collector would free only rarely."""
+
+    __slots__ = ("_crew", "_on_duty")
+
+    def __init__(self, crew: _Crew) -> None:
+        self._crew = crew
+        # The worker's task, until it is relieved or ends.
+        self._on_duty: asyncio.Task[object] | None = None
+
+    async def run(self) -> None:
+        self._on_duty = asyncio.current_task()
+        AUTHOR.set(replace(self._crew.author, waiting=self._waiting))
+        try:
+            while self._on_duty is not None:
+                await self._crew.step()
+        finally:
+            self._on_duty = None
+        self._crew.relieved -= 1
+
+    @contextmanager
+    def _waiting(self) -> Iterator[None]:
+        timer = asyncio.get_running_loop().call_later(RELIEF_SECONDS, self._relieve)
+        try:
+            with self._crew.author.waiting():
+                yield
+        finally:
+            timer.cancel()
+
+    def _relieve(self) -> None:
+        crew = self._crew
+        if self._on_duty is not None and not self._on_duty.cancelling() and crew.relieved < RELIEVED_MAX:
+            self._on_duty = None
+            crew.relieved += 1
+            crew.tasks.create_task(_Worker(crew).run())
 
 
 async def sleep_relieved(seconds: float) -> None:

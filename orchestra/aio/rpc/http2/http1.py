@@ -77,6 +77,8 @@ class Http1Server:
             reply = None
         finally:
             self._server.ended(request)
+            # The task's result refers to the request, which would make a cycle.
+            request.task = None
         if reply is None:
             return request.finished()
         response = web.Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
