@@ -3,8 +3,8 @@
 A collection stops all threads while it visits the objects of its generations. So these are kept small: what
 has survived is frozen, and no later collection visits it. Reference counting still frees a frozen object, but
 not a cycle of them. To bound that leak, one full pass runs when the heap has grown by half beyond what new
-keys and connections explain. A large heap has to triple, because its pass takes seconds. A process whose old
-objects die without cycles never has one.
+keys, connections and tasks explain. A large heap has to triple, because its pass takes seconds and deposes
+a leader. A process whose old objects die without cycles never has one.
 """
 
 import asyncio
@@ -35,6 +35,8 @@ _LARGE_BLOCKS: Final = 2_000_000
 _LARGE_GROWTH: Final = 3.0
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
+# A session that another master relays has tasks, and no connection of its own.
+_BLOCKS_PER_TASK: Final = 100
 
 
 class Collector:
@@ -48,8 +50,8 @@ class Collector:
         self._thresholds = gc.get_threshold()
         self._worked = time.process_time()
         self._collections = 0
-        self._connections = 0
-        # The heap after the last full pass, and how much of it records and connections explained.
+        self._connections = self._tasks = 0
+        # The heap after the last full pass, and how much of it was explained.
         self._blocks = self._explained_then = 0
 
     def __enter__(self) -> Self:
@@ -86,6 +88,7 @@ class Collector:
         if self._blocks and blocks <= self._allowed():
             return
         self._connections = len(os.listdir("/proc/self/fd"))
+        self._tasks = len(asyncio.all_tasks())
         if self._blocks:
             if blocks <= self._allowed():
                 return
@@ -96,7 +99,8 @@ class Collector:
         self._blocks, self._explained_then = sys.getallocatedblocks(), self._explained()
 
     def _explained(self) -> int:
-        return self.records() * _BLOCKS_PER_RECORD + self._connections * _BLOCKS_PER_CONNECTION
+        sessions = self._connections * _BLOCKS_PER_CONNECTION + self._tasks * _BLOCKS_PER_TASK
+        return self.records() * _BLOCKS_PER_RECORD + sessions
 
     def _allowed(self) -> float:
         expected = self._blocks + max(self._explained() - self._explained_then, 0)

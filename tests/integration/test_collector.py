@@ -38,6 +38,18 @@ async def main():
         # Without a full pass there would be four million.
         assert collector.full_passes and highest < 2_500_000, highest
 
+        passes, end = collector.full_passes, asyncio.Event()
+
+        async def session():
+            state = [[number] for number in range(40)]
+            await end.wait()
+
+        sessions = [asyncio.create_task(session()) for _ in range(60_000)]
+        await asyncio.sleep(0)
+        for round_ in range(40):
+            collector.step()
+        assert collector.full_passes == passes
+
 asyncio.run(main())
 """
 
