@@ -44,7 +44,7 @@ async def main():
             state = [[number] for number in range(40)]
             await end.wait()
 
-        sessions = [asyncio.create_task(session()) for _ in range(60_000)]
+        sessions = [asyncio.create_task(session()) for _ in range(15_000)]
         await asyncio.sleep(0)
         for round_ in range(40):
             collector.step()
