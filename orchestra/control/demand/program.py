@@ -32,7 +32,7 @@ async def run_program(command: Sequence[str], request: Mapping[str, Any], timeou
         with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as output:
             given.write(json.dumps(request).encode() + b"\n")
             given.seek(0)
-            process = await asyncio.create_subprocess_exec(
+            starting = asyncio.create_subprocess_exec(
                 *command,
                 stdin=given,
                 stdout=output,
@@ -40,7 +40,7 @@ async def run_program(command: Sequence[str], request: Mapping[str, Any], timeou
                 env={name: value for name, value in os.environ.items() if not name.startswith(_HIDDEN)},
                 start_new_session=True,
             )
-            problem = await _wait(process, timeout_seconds)
+            problem = await _wait(await _started(asyncio.create_task(starting)), timeout_seconds)
             output.seek(max(0, output.seek(0, os.SEEK_END) - _LOGGED_BYTES))
             said = output.read(_LOGGED_BYTES).decode(errors="replace").strip()
     except OSError as error:
@@ -51,6 +51,15 @@ async def run_program(command: Sequence[str], request: Mapping[str, Any], timeou
         log.info("the node provider has succeeded", output=said)
     last = said.rpartition("\n")[2].strip()[:_SHOWN_CHARACTERS]
     return f"{problem}: {last}" if problem and last else problem
+
+
+async def _started(starting: asyncio.Task[asyncio.subprocess.Process]) -> asyncio.subprocess.Process:
+    """Waits for a start. A cancelled start would kill the program without its children."""
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        await _end(await starting)
+        raise
 
 
 async def _wait(process: asyncio.subprocess.Process, timeout_seconds: float) -> str:
