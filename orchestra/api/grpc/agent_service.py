@@ -25,6 +25,7 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.agents.pace import LARGE_NODES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
@@ -35,6 +36,10 @@ HOLD_SECONDS: Final = 1.0
 # The same for an agent whose connection this master holds. After that it tries another master.
 HELD_SECONDS: Final = 8.0
 RETRY_MS: Final = 100
+# An agent that is refused dials again, and the handshakes of thousands would keep a master from starting. So
+# the time until then grows with each agent that waits beyond those of a small cluster.
+_RETRY_MS_EACH: Final = 20
+_RETRY_MS_MAX: Final = 10_000
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
 
 
@@ -43,7 +48,7 @@ class AgentsService:
 
     name: this master's. leader: the current leader. leader_changed: waits until that changes; without it,
     only this master's own election is waited for.
-    Bound: SESSIONS_MAX agents wait for a leader, HELD_SECONDS each.
+    Bound: SESSIONS_MAX agents wait for a leader, HELD_SECONDS each unless this master is elected.
     """
 
     def __init__(
@@ -111,7 +116,7 @@ class AgentsService:
                     async for message in messages:
                         yield message
         elif leader is None:
-            yield _refused("no master leads now: dial again", "", retry_ms=RETRY_MS)
+            yield _refused("no master leads now: dial again", "", retry_ms=retry_ms(len(self._watch.waiting)))
         elif not is_held:
             yield _refused(f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0)
         elif relay:
@@ -193,16 +198,19 @@ class AgentsService:
 
         lost: the address of the master that the agent has just lost. It is returned only after HOLD_SECONDS,
         if no other master has been elected. For an agent that it holds, this master has to reach the leader.
+        Such an agent waits on while this master is elected and fills its caches: no other would serve it.
         """
         if self._watch.is_full:
             return None
         try:
             with self._watch:
-                async with asyncio.timeout(HELD_SECONDS if is_held else HOLD_SECONDS):
+                async with asyncio.timeout(HELD_SECONDS if is_held else HOLD_SECONDS) as patience:
                     while True:
                         await give_way()
                         if self._hub is not None:
                             return self._hub
+                        if is_held and (leader := self._leader()) is not None and leader.name == self._name:
+                            patience.reschedule(asyncio.get_running_loop().time() + HELD_SECONDS)
                         other = self._other_leader()
                         is_found = other is not None and other.address != lost
                         if is_found and is_held and not relay:
@@ -241,6 +249,11 @@ class _Decoded:
             return agent.AgentMessage.FromString(await anext(self._requests))
         except DecodeError:
             raise BadRequest("a message of the session is no AgentMessage") from None
+
+
+def retry_ms(waiting: int) -> int:
+    """How long an agent is to wait that has found no leader, while so many others wait for one."""
+    return min(RETRY_MS + _RETRY_MS_EACH * max(0, waiting - LARGE_NODES), _RETRY_MS_MAX)
 
 
 def _metadata(context: Context, key: str) -> str:

@@ -130,7 +130,7 @@ class NodesReconciler:
         observed = NodeObserved(
             node=node,
             agent=state,
-            pods=self._pods.by_index(BY_NODE, key),
+            pods=self._pods.by_index(BY_NODE, key) if nodes.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
             lease_ns=self._settings.node_lease_ms * NS_PER_MS,

@@ -16,7 +16,7 @@ from orchestra.security.auth.model import SUPERUSERS
 from scripts.benchmarks.scale.agents import Agents, simulated_agents
 from scripts.benchmarks.scale.api import Api, connect
 from scripts.benchmarks.scale.filling import nodes_take_pods
-from scripts.benchmarks.scale.progress import count_up, say
+from scripts.benchmarks.scale.progress import START_SECONDS, count_up, say
 from scripts.benchmarks.scale.usage import NODES, Meter
 
 _REST_SECONDS = 0.5
@@ -100,7 +100,7 @@ async def _user(masters: LocalCluster, insecure: bool) -> Credentials:
                 return 1
             return 0
 
-        await count_up("clusters serve", made, 1)
+        await count_up("clusters serve", made, 1, stall_s=START_SECONDS)
     return credentials
 
 

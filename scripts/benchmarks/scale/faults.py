@@ -12,7 +12,7 @@ from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.scale.api import Api
 from scripts.benchmarks.scale.clusters import OwnCluster
 from scripts.benchmarks.scale.filling import PROBES, condition, ready_pods
-from scripts.benchmarks.scale.progress import count_up, say
+from scripts.benchmarks.scale.progress import START_SECONDS, count_up, say
 from scripts.benchmarks.scale.usage import series
 from scripts.benchmarks.scale.workload import Application
 
@@ -154,7 +154,7 @@ async def restart_masters(cluster: OwnCluster, report: Report) -> None:
                     return len((await client.list(CONFIG_MAP, PROBES, limit=1)).items)
                 return 0
 
-            await count_up("restarted masters serve", serves, 1)
+            await count_up("restarted masters serve", serves, 1, stall_s=START_SECONDS)
         report(Figure("master_restart_s", time.monotonic() - began, "s", notes={"master": name}))
 
 

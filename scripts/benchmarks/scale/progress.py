@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 
 # A count that has not risen for this long never will.
 STALL_SECONDS = 120.0
+# A master that starts shows no progress while it fills its caches.
+START_SECONDS = 600.0
 _SAY_SECONDS = 10.0
 _LOOK_SECONDS = 0.1
 _COSTLY_LOOK_SECONDS = 1.0
@@ -22,7 +24,12 @@ def say(text: str) -> None:
 
 
 async def count_up(
-    what: str, count: Callable[[], Awaitable[int]], wanted: int, *, costly: bool = False
+    what: str,
+    count: Callable[[], Awaitable[int]],
+    wanted: int,
+    *,
+    costly: bool = False,
+    stall_s: float = STALL_SECONDS,
 ) -> None:
     """Waits until a count has reached `wanted`. costly: counting loads the servers. Raises: Stalled."""
     best, advanced = -1, time.monotonic()
@@ -31,8 +38,8 @@ async def count_up(
         now = time.monotonic()
         if found > best:
             best, advanced = found, now
-        elif now - advanced > STALL_SECONDS:
-            raise Stalled(f"{found} of {wanted} {what}, and no more than {best} for {STALL_SECONDS:g} s")
+        elif now - advanced > stall_s:
+            raise Stalled(f"{found} of {wanted} {what}, and no more than {best} for {stall_s:g} s")
         if now - said > _SAY_SECONDS:
             said = now
             say(f"{found} of {wanted} {what}")

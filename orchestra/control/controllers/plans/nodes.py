@@ -147,6 +147,12 @@ def ready_condition(node: core.Node) -> core.NodeCondition | None:
     return next((found for found in node.status.conditions if found.type == READY), None)
 
 
+def needs_pods(node: core.Node, agent: AgentState) -> bool:
+    """Whether the plan depends on the node's pods. A new leader plans every node, and must not decode all."""
+    is_tainted = any(taint.effect == NO_EXECUTE for taint in node.spec.taints)
+    return is_tainted or agent in (AgentState.LOST, AgentState.SHUTTING_DOWN)
+
+
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     """Plans the actions for one node. now_ns: monotonic; wall_ns: for times in the Node."""
     evict, evict_at = _evictions(observed, now_ns)
