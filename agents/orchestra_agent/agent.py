@@ -13,6 +13,7 @@ from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.life import instructions
 from orchestra_agent.link.death_notice import DeathNoticeUpdater
+from orchestra_agent.master_handler import MasterHandler
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
 from orchestra_agent.node.local_store import boot_id
@@ -36,7 +37,7 @@ class Agent:
     """One node. `run` serves until it is cancelled or stopped."""
 
     def __init__(self, settings: AgentSettings, clock: Clock | None = None) -> None:
-        self.parts = Parts(settings, clock or SystemClock())
+        self.parts = Parts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
 
     async def run(self, stop: asyncio.Event, live: Live[AgentSettings] | None = None) -> None:

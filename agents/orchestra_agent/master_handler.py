@@ -6,18 +6,18 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.parts import Parts
 from orchestra_agent.shared_orders import SharedOrders
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
     from orchestra_agent.loads.reporter import LoadReporter
-    from orchestra_agent.parts import Parts
 
 
 class MasterHandler:
     """Implements the SessionHandler of the agent's session."""
 
-    def __init__(self, parts: "Parts") -> None:
+    def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._shared = SharedOrders()
 

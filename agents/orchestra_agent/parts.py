@@ -1,6 +1,7 @@
 """Creates the parts of an agent, and connects them to each other. `agent.py` runs them."""
 
 import os
+from collections.abc import Callable
 from functools import partial
 
 from orchestra.aio.rpc.services import channel_of
@@ -12,8 +13,8 @@ from orchestra_agent.identity.tokens import NodeTokens
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.lease import NodeLease
 from orchestra_agent.life.environment import NodeFacts
+from orchestra_agent.link.handler import SessionHandler
 from orchestra_agent.link.session import MasterSession
-from orchestra_agent.master_handler import MasterHandler
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
@@ -48,7 +49,10 @@ from orchestra_agent.volumes.keeper import VolumeKeeper
 class Parts:
     """The parts of one agent. Those that need the runtime exist once `assemble` has been called."""
 
-    def __init__(self, settings: AgentSettings, clock: Clock) -> None:
+    def __init__(
+        self, settings: AgentSettings, clock: Clock, handler: Callable[["Parts"], SessionHandler]
+    ) -> None:
+        """`handler` makes what takes the master's messages to these parts."""
         self.settings = settings
         self.clock = clock
         self.reporter = NodeReporter(self)
@@ -61,7 +65,7 @@ class Parts:
         self.tokens = NodeTokens(identity)
         self.session = MasterSession(
             settings.masters,
-            MasterHandler(self),
+            handler(self),
             known=identity.masters,
             unauthorized=identity.refused,
             dial=identity.dial,
@@ -71,7 +75,7 @@ class Parts:
         self.sleep = SleepSwitch(self.proxy.catalog, self.session.outbox)
         self.proxy.wake_by(lambda: self.sleep.sleepers)
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
-        self.streams = StreamServer(self.registry.get, self.images, lambda: self.context)
+        self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         self.events = EventCorrelator(settings.name, self.clock)
         self.store = LocalStore(settings.data_dir / "kept")
         self.fallback = Fallback(
@@ -108,7 +112,7 @@ class Parts:
         self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
         self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
-        self.context = WorkerContext(
+        self.context: WorkerContext = WorkerContext(
             settings,
             runtime,
             node_facts,

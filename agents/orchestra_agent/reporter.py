@@ -1,21 +1,41 @@
 """Tells the master, and the node's local store, what happens to the node and its pods."""
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.address_change import AddressChangeHandler
 from orchestra_agent.life import instructions
+from orchestra_agent.link.session import MasterSession
+from orchestra_agent.node.local_store import LocalStore
+from orchestra_agent.node.status import NodeStatus
+from orchestra_agent.pods.allocatable import Allocatable
+from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.pods.static import StaticPods
 from orchestra_agent.services.port_events import port_event
+from orchestra_agent.settings import AgentSettings
 
-if TYPE_CHECKING:
-    from orchestra_agent.parts import Parts
+
+class Concerned(Protocol):
+    """The parts of an agent that reports concern. They are made after the reporter, which they need."""
+
+    address_change: AddressChangeHandler
+    allocatable: Allocatable
+    events: EventCorrelator
+    registry: PodRegistry
+    session: MasterSession
+    settings: AgentSettings
+    static: StaticPods
+    status: NodeStatus
+    store: LocalStore
 
 
 class NodeReporter:
     """Implements the Reporter of the pods' workers."""
 
-    def __init__(self, parts: "Parts") -> None:
+    def __init__(self, parts: Concerned) -> None:
         self._parts = parts
         # Whether the agent stops. Pods that stop only for that reason are not reported.
         self.is_stopping = False
