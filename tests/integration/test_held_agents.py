@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from orchestra.api.grpc.agent_service import retry_ms
 from orchestra.control.agents import welcomes
 from orchestra.control.agents.pace import SMALL, Pace
 from orchestra.objects.kinds import POD
@@ -177,6 +178,26 @@ async def test_an_agent_leaves_a_holder_that_does_not_reach_the_leader(
         two.server._forwarding._leader = lambda: Leader("m1", "127.0.0.1:1")
         async with running(Node(two.address, one.address)):
             await connected(one)
+
+
+async def test_an_agent_waits_at_an_elected_master_that_fills_its_caches(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HELD_SECONDS", 0.5)
+    async with masters() as every:
+        one = every[0]
+        one.contest.set(Leader(one.name, one.address))
+        async with running(node := Node(one.address)):
+            await until(lambda: one.server._agents._watch.waiting)
+            await asyncio.sleep(1)
+            one.lead(every)
+            await connected(one)
+            assert node.connections == 1
+
+
+@pytest.mark.parametrize(("waiting", "ms"), [(0, 100), (100, 100), (300, 4100), (5000, 10_000)])
+def test_many_agents_without_a_leader_dial_less_often(waiting: int, ms: int) -> None:
+    assert retry_ms(waiting) == ms
 
 
 async def test_new_agents_spread_over_the_masters() -> None:

@@ -29,6 +29,11 @@ _ELECTION_MS_MAX: Final = 200
 _HOPS_MAX: Final = 3
 # With several masters, one that works has answered by then.
 _CONNECT_S: Final = 3.0
+# The same for the only master. The handshake may wait in line behind those of a thousand others.
+_CONNECT_ALONE_S: Final = 10.0
+# When a master of a large cluster dies, all its agents dial together. One that gave up, or dialled a second
+# master, would waste a handshake. So it waits this many times the seconds that the pace adds to a ping's.
+_LINE_FACTOR: Final = 6
 _KNOWN_MAX: Final = 32
 # Streams in a row that may fail on a held connection. With the back-off they take some seconds.
 _STAYS_MAX: Final = 7
@@ -134,11 +139,13 @@ class Masters:
         if self.is_large:
             # So the agents of a lost master spread over the others.
             self._rng.shuffle(others)
-        return sorted(others, key=self.missed.__contains__)
+        return sorted(
+            others, key=lambda other: other in self.missed or (self.is_large and other == self.lost)
+        )
 
-    def connect_seconds(self) -> float | None:
-        """The timeout of connecting to any master; None if there is only one."""
-        return _CONNECT_S + 2 * self._patience_seconds() if self.are_several else None
+    def connect_seconds(self) -> float:
+        """The timeout of connecting to any master."""
+        return max(_CONNECT_S + 2 * self._patience_seconds(), 0 if self.are_several else _CONNECT_ALONE_S)
 
     def stagger_seconds(self) -> float:
         """How long a master has to answer before another one is dialled as well."""
@@ -146,7 +153,8 @@ class Masters:
 
     def _patience_seconds(self) -> float:
         """How long a handshake may wait behind those of other agents. It is 0 in a small cluster."""
-        return max((self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000, self._herd_seconds)
+        slower_s = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
+        return max(_LINE_FACTOR * slower_s, self._herd_seconds)
 
     def timed_out(self) -> int:
         """An attempt has had no answer in time. Returns the milliseconds to wait beyond the back-off.
@@ -198,7 +206,10 @@ class Masters:
     def ended(self, address: str, *, synced: bool) -> int:
         """A session has ended. Returns the milliseconds to wait."""
         self.lost = self._next = address
-        if self._relayed_to:
+        if self.is_large:
+            # Any master will do, and one without power would use up the agent's patience.
+            self._next = next(iter(self.others(address)), address)
+        elif self._relayed_to:
             # The relay may have lost the leader, so another one is tried first.
             relays = (other for other in self.others(address) if other != self._relayed_to)
             self.lost, self._next = self._relayed_to, next(relays, address)

@@ -24,7 +24,7 @@ UNARY_SECONDS_MAX: Final = 60.0
 RECONNECT_MS_MIN: Final = 100  # gRPC's own lower bound; it adds the jitter
 RECONNECT_MS_MAX: Final = 1000
 CONNECT_MS_MAX: Final = 3000
-# From the moment that a server accepts a connection until it can carry calls, and such connections at a time.
+# How long a server waits for a new connection's handshake, and how many such connections it has at a time.
 HANDSHAKE_MS_MAX: Final = 10_000
 HANDSHAKES_MAX: Final = 1024
 # Between two DNS look-ups of one name.
@@ -59,8 +59,8 @@ class Keepalive(NamedTuple):
 
 # Agent sessions, on both ends: finds a machine that has died or was cut off within 3 s.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# An agent's end. Its handshake may wait in line behind those of a thousand others.
-AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=HANDSHAKE_MS_MAX)
+# An agent's end. It sets a shorter time for connecting itself, by the size of its cluster.
+AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
 # The sessions of the largest clusters, and the connections on which masters relay them: within 10 s.
 PATIENT_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # Between masters. Raft's own timeouts decide what a silent peer means.

@@ -210,6 +210,8 @@ class AgentsService:
                         if self._hub is not None:
                             return self._hub
                         if is_held and (leader := self._leader()) is not None and leader.name == self._name:
+                            patience.reschedule(None)
+                        elif patience.when() is None:
                             patience.reschedule(asyncio.get_running_loop().time() + HELD_SECONDS)
                         other = self._other_leader()
                         is_found = other is not None and other.address != lost

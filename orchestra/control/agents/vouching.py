@@ -31,7 +31,10 @@ ATTEND_SECONDS: Final = 5.0
 # How long an agent that takes another way to the leader has, from the end of its session until the next is in
 # sync.
 RETURN_SECONDS: Final = 6.0
-# In a large cluster that time goes on while other such agents arrive, because they keep each other waiting.
+# The agent of a large cluster needs one slack to notice that its master has lost its power. It waits three
+# more for the next master that it dials, which may be gone too.
+RETURN_SLACKS: Final = 4
+# That time goes on while other such agents arrive, because they keep each other waiting.
 # It ends after this pause between two of them, and in any case after the maximum.
 LULL_SECONDS: Final = 3.0
 RETURN_SECONDS_MAX: Final = 60.0
@@ -108,8 +111,7 @@ class Vouching:
         self.settle(node)
         loop = asyncio.get_running_loop()
         since = loop.time() - (now_ns - since_ns) / NS_PER_SECOND
-        # The agent of a master that has lost its power needs the slack to notice, and to dial another.
-        timer = loop.call_at(since + RETURN_SECONDS + self._slack_seconds, self._lost, node)
+        timer = loop.call_at(since + RETURN_SECONDS + RETURN_SLACKS * self._slack_seconds, self._lost, node)
         self._broken[node] = _Broken(timer, instance, since_ns, expected_until=since + RETURN_SECONDS_MAX)
 
     def returned(self, node: str) -> None:

@@ -7,6 +7,7 @@ the agents' certificates and pods. If FILE exists at the start, the agents go on
 import asyncio
 import gc
 import json
+import os
 import pickle
 import sys
 from collections.abc import Sequence
@@ -71,6 +72,8 @@ async def _main(masters: str, numbers: range, file: Path) -> None:
 if __name__ == "__main__":
     logging.configure(0)
     raise_open_files_limit()
+    # The client that measures the masters must not wait for a core behind the agents.
+    os.nice(5)
     # A real agent's heap is a thousandth of this one, so its collections cost next to nothing.
     gc.set_threshold(50_000, 20, 100)
     first, count = int(sys.argv[2]), int(sys.argv[3])

@@ -29,7 +29,9 @@ class _Steady:
     def __init__(self, step: Callable[[int], Awaitable[object]], pause_seconds: float) -> None:
         self._step, self._pause_seconds = step, pause_seconds
         self.done = self.failed = 0
-        self._longest, self._last = 0.0, time.monotonic()
+        self._longest = 0.0
+        # By the monotonic clock.
+        self._last = self.longest_began = time.monotonic()
 
     async def run(self) -> None:
         while True:
@@ -39,7 +41,9 @@ class _Steady:
                 say(f"a steady write has failed: {error}")
                 self.failed += 1
             else:
-                self._longest, self._last = self.longest_gap(), time.monotonic()
+                if self.longest_gap() > self._longest:
+                    self._longest, self.longest_began = self.longest_gap(), self._last
+                self._last = time.monotonic()
                 self.done += 1
             await asyncio.sleep(self._pause_seconds)
 
@@ -131,6 +135,7 @@ async def change_leader(
             finally:
                 for name, load in (("write_gap_ms", writes), ("controller_gap_ms", controller)):
                     notes: dict[str, float | int | str] = {"n": load.done, "failed": load.failed}
+                    notes["began_s"] = round(load.longest_began - began_ns / 1e9, 1)
                     report(Figure(name, load.longest_gap() * 1000, "ms", notes=notes))
                 after = await agents.counts()
                 report(Figure("connections_opened", after.connections - before.connections, "connections"))

@@ -192,6 +192,21 @@ async def test_a_handshake_ends_in_time(
     assert caplog.records[0].values["why"] == "it has not finished its handshake in time"
 
 
+async def test_a_hello_that_waits_for_its_turn_is_not_late(
+    certificates: Certificates, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    take_turn = accepting.Acceptor._take_turn
+
+    def overdue_turn(acceptor: accepting.Acceptor) -> None:
+        for arrival in tuple(acceptor.waiting):
+            arrival._time_is_up()
+        take_turn(acceptor)
+
+    monkeypatch.setattr(accepting.Acceptor, "_take_turn", overdue_turn)
+    async with serving(certificates.serving(requires_client=False)) as (_, port):
+        assert await called(port, Tls(certificates.authority))
+
+
 async def test_the_oldest_of_too_many_handshakes_gives_way(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:

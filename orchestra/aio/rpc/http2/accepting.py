@@ -37,7 +37,7 @@ class Acceptor:
 
     make: the protocol of a connection that can carry calls. tls: None: without. Raises: UsageError.
     connections: the established ones. Bound: connections_max, handshakes included. At most HANDSHAKES_MAX
-    handshakes run at a time, each for HANDSHAKE_MS_MAX; a new one closes the oldest.
+    handshakes run at a time, each for HANDSHAKE_MS_MAX from its turn on; a new one closes the oldest.
     """
 
     def __init__(
@@ -199,11 +199,19 @@ class Arrival(asyncio.Protocol):
                 self._transport.abort()
                 return
         acceptor.arrivals[self] = None
-        self._timer = asyncio.get_running_loop().call_later(
-            HANDSHAKE_MS_MAX / 1000, self.refuse, "it has not finished its handshake in time"
-        )
+        self._start_timer()
         if self._first:
             self.data_received(self._first)
+
+    def _start_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(HANDSHAKE_MS_MAX / 1000, self._time_is_up)
+
+    def _time_is_up(self) -> None:
+        # The time in which a hello waits for its turn is not the client's.
+        if self not in self._acceptor.waiting:
+            self.refuse("it has not finished its handshake in time")
 
     def data_received(self, data: bytes) -> None:
         acceptor = self._acceptor
@@ -236,6 +244,7 @@ class Arrival(asyncio.Protocol):
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
 
+            self._start_timer()
             self._tls = tls = TlsTransport(
                 protocol, acceptor.context, settled=self._settled, http1=acceptor.http1,
                 is_thrifty=acceptor.is_crowded,

@@ -2,6 +2,10 @@
 
 import random
 
+import pytest
+
+from orchestra.control.agents.pace import pace_of
+from orchestra.control.agents.vouching import RETURN_SECONDS, RETURN_SLACKS
 from orchestra_agent.link.masters import Masters
 
 A, B, C = "10.0.0.1:7070", "10.0.0.2:7070", "10.0.0.3:7070"
@@ -94,7 +98,7 @@ def test_short_jittered_wait_without_a_leader() -> None:
 def test_masters_addresses_are_learnt() -> None:
     ways = masters(A)
     assert ways.take() == A
-    assert ways.connect_seconds() is None
+    assert ways.connect_seconds() == 10
     ways.welcomed([A, B, "nonsense"])
     ways.ended(A, synced=True)
     assert [ways.take() for _ in range(4)] == [A, B, A, B]
@@ -111,3 +115,27 @@ def test_a_slow_leader_that_is_named_again_is_dialled_alone() -> None:
         rivals.append(list(masters.others(masters.take())))
         masters.reached("a:1")
     assert rivals == [["a:1"], []]
+
+
+def held(nodes: int, seed: int = 1) -> Masters:
+    ways = Masters((A, B, C), random.Random(seed))
+    ways.follow_pace(pace_of(nodes).message())
+    return ways
+
+
+def test_the_agents_of_a_lost_master_of_a_large_cluster_dial_it_last() -> None:
+    orders = set()
+    for seed in range(20):
+        ways = held(5000, seed)
+        ways.ended(A, synced=True)
+        first = ways.take()
+        orders.add((first, *ways.others(first)))
+    assert orders == {(B, C, A), (C, B, A)}
+
+
+@pytest.mark.parametrize("nodes", [120, 500, 2000, 5000])
+def test_a_handshake_waits_for_its_turn_but_not_longer_than_the_leader_does(nodes: int) -> None:
+    ways, slack_s = held(nodes), pace_of(nodes).slack_ms / 1000
+    # Each of two masters gets a sixth of the agents, and a busy one takes 80 handshakes a second.
+    assert ways.connect_seconds() > ways.stagger_seconds() >= nodes / 6 / 80
+    assert 3 + slack_s + ways.stagger_seconds() < RETURN_SECONDS + RETURN_SLACKS * slack_s

@@ -81,7 +81,7 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
     assert (early, late, len(confirmations)) == ([[1], [1]], [], 2)
 
 
-@pytest.mark.parametrize("arrivals", [0, 10, 100])
+@pytest.mark.parametrize("arrivals", [0, 20, 100])
 async def test_the_agents_of_a_lost_master_are_awaited_while_others_arrive(arrivals: int) -> None:
     loop, liveness = asyncio.get_running_loop(), Liveness()
     liveness.slack_ns = 2 * NS_PER_SECOND
@@ -92,6 +92,6 @@ async def test_the_agents_of_a_lost_master_are_awaited_while_others_arrive(arriv
     liveness.subscribe(lambda name: lost.set_result(loop.time()) if name == "gone" else None)
     for number in range(arrivals):
         loop.call_later(number + 1, vouching.returned, str(number))
-    expected = min(max(RETURN_SECONDS + 2, arrivals + LULL_SECONDS), RETURN_SECONDS_MAX)
+    expected = min(max(RETURN_SECONDS + 8, arrivals + LULL_SECONDS), RETURN_SECONDS_MAX)
     assert await lost - began == pytest.approx(expected)
     vouching.close()

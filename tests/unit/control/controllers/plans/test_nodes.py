@@ -56,7 +56,10 @@ def observe(agent: AgentState, *pods: core.Pod, of: core.Node | None = None, dis
 
 
 def planned(observed: NodeObserved, now: int = 10 * S) -> NodePlan:
-    return plans.plan(observed, now, WALL)
+    plan = plans.plan(observed, now, WALL)
+    if not plans.needs_pods(observed.node, observed.agent):
+        assert plan == plans.plan(replace(observed, pods=()), now, WALL)
+    return plan
 
 
 @pytest.mark.parametrize(
