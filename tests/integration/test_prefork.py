@@ -85,9 +85,12 @@ async def test_a_reexec_leaves_no_preforked_process_or_shared_mount(machine: Mac
     await machine.pod("p")
     await machine.start("p", ["true"])
     preforked = await machine.preforked()
+    # The new program looks, because afterwards the spawner may prepare the next start again.
+    seen = machine.directory / "mounts-seen"
+    look = ["/bin/sh", "-c", 'cat /proc/self/mountinfo > "$0"; exit 1', str(seen)]
     with pytest.raises(RuntimeFailure, match="cannot take over"):
-        await machine.runtime._client.call("renew", program=["/bin/false"])
-    table = Path(f"/proc/{machine.runtime.spawner_pid}/mountinfo").read_text().splitlines()
+        await machine.runtime._client.call("renew", program=look)
+    table = seen.read_text().splitlines()
     mine = [line for line in table if f"{machine.directory}/spawner" in line]
     assert mine
     assert not [line for line in mine if " shared:" in line]
