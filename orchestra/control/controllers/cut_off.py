@@ -16,6 +16,9 @@ class CutOffNodes:
         self.last_loss_ns = 0
         self._names: set[str] = set()
 
+    def __len__(self) -> int:
+        return len(self._names)
+
     def __contains__(self, node: object) -> bool:
         return node in self._names
 

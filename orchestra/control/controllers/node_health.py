@@ -44,6 +44,10 @@ class NodeHealth:
         """How many nodes are lost."""
         return len(self._lost)
 
+    def lost_names(self) -> list[str]:
+        """The lost nodes, the oldest loss first."""
+        return self._lost.names()
+
     def added(self, name: str) -> None:
         """A Node object was created."""
         self._added_ns[name] = self._clock.monotonic_ns()

@@ -5,6 +5,7 @@ It acts as soon as the connection of an agent closes. It writes a Node only when
 
 from functools import partial
 
+from orchestra.aio.slices import give_way
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
@@ -96,6 +97,7 @@ class NodesReconciler:
 
     async def reconcile(self, key: str) -> Outcome:
         """Updates the node's condition and taints, and queues its evictions once their time has come."""
+        await self._cut_off_lost()
         await self._writes.seen(key, self._nodes, self._pods)
         if (planned := self._plan(key)) is None:
             return DONE
@@ -110,6 +112,16 @@ class NodesReconciler:
         if plan.evict or (observed.is_cut_off and plan.unready):
             self.evictions.queue.add(key)
         return until(plan.requeue_at_ns, self._clock.monotonic_ns())
+
+    async def _cut_off_lost(self) -> None:
+        """Cuts many lost nodes off before any is written, so that a Service drops all their pods together."""
+        health = self._health
+        is_due = health.lost_count >= self._settings.many_lost_nodes and health.lost_count > len(self.cut_off)
+        if is_due and health.disruption is not Disruption.FULL:
+            for name in health.lost_names():
+                if name not in self.cut_off:
+                    self._plan(name)
+                    await give_way()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
         """Brings the disruption up to date, and plans a node by it. Returns None if there is no such node."""

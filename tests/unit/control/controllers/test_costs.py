@@ -13,7 +13,7 @@ from orchestra.control.controllers.plans.nodes import Disruption
 from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects import intstr
-from orchestra.objects.kinds import ENDPOINT_SLICE, POD, REPLICA_SET, RESOURCE_QUOTA, SERVICE
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, REPLICA_SET, RESOURCE_QUOTA, SERVICE
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.pb import core, meta, policy
 from tests.unit.control.controllers.cluster import World, replica_set, set_ready, template
@@ -185,6 +185,17 @@ async def test_the_pods_of_many_lost_nodes_leave_services_unwritten_and_cost_one
         assert writes == [None] * len(lost)
         evicted = [name for name, reason, _ in world.notes.events if reason == "TaintManagerEviction"]
         assert sorted(evicted) == ["n0", "n1"]
+
+
+async def test_many_lost_nodes_are_all_cut_off_before_the_first_is_written() -> None:
+    async with cluster(100, many_lost_nodes=2, workers=1) as world:
+        await world.settle()
+        cut_off, seen = world.group.nodes.cut_off, []
+        world.informers.of(NODE).subscribe(lambda old, new: seen.append(len(cut_off)), replays=False)
+        for number in range(15):
+            world.kill_node(f"n{number}")
+        await world.until_all(lambda: bool(seen))
+        assert seen[0] == 15
 
 
 async def test_a_node_that_is_back_in_time_serves_again() -> None:
