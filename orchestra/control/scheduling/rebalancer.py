@@ -71,7 +71,10 @@ class Rebalancer:
         """Works until cancelled."""
         await self._informers.wait_synced()
         while True:
-            self._steady = {name_of(node) for node in self._nodes.list() if is_ready(node)}
+            self._steady = set()
+            async for node in self._nodes.each():
+                if is_ready(node):
+                    self._steady.add(name_of(node))
             await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
             if self._interval_seconds() and self._finish_last() and (move := await self._plan()):
                 with writing_as(controller("rebalancer")):
