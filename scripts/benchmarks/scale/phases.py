@@ -207,6 +207,8 @@ class Phases:
 
         await self._cluster.joined()
         await count_up("pods run, less those that should not", matching, self._pods)
+        # A master that has just led or started still fills its caches.
+        await count_up("seconds have passed with all masters at rest", self._cluster.meter.rests, 1)
 
     @property
     def _own(self) -> OwnCluster:

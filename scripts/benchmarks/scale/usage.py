@@ -1,5 +1,6 @@
 """What the processes of a cluster use during a phase: processor time, memory, and turns of their loops."""
 
+import asyncio
 import contextlib
 import re
 import time
@@ -117,6 +118,13 @@ class Meter:
             except CallFailed as error:
                 say(f"the metrics of {name} are missing: {error}")
         return Reading(now, used, turns, pids, terms)
+
+    async def rests(self) -> bool:
+        """Whether no master uses half a core in the next second."""
+        masters = [roots for name, roots in self.groups().items() if name != NODES]
+        before = [_used(roots).cpu_s for roots in masters]
+        await asyncio.sleep(1)
+        return all(_used(roots).cpu_s - then < 0.5 for roots, then in zip(masters, before, strict=True))
 
     async def metrics(self, master: str) -> str:
         """A master's metrics. Raises: CallFailed."""
