@@ -67,9 +67,9 @@ def _sessions(agents: list[SimulatedAgent]) -> list[int]:
 
 
 async def _hand_over(cluster: LocalCluster, client: Client, agents: list[SimulatedAgent]) -> None:
-    """Each master leads once, so the real agent's master follows at least once."""
+    """Each master leads once, and the first one last: it holds most agents, whose loss is the hardest."""
     connections = [each.connections for each in agents]
-    for _ in range(2):
+    for _ in cluster.servers:
         # The masters may have moved the lead by themselves, and a handover to the leader changes nothing.
         names = list(cluster.servers)
         name = names[names.index((await cluster.leader()).name) - 1]

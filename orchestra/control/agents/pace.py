@@ -44,7 +44,8 @@ _STEPS: Final = (
     (25, Pace(20_000, PATIENT_KEEPALIVE)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True))),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    (1, Pace(5000, SESSION_KEEPALIVE)),
+    # Even this one has some slack, which gives agents the patience to wait behind each other's handshakes.
+    (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
 )
 
 

@@ -18,7 +18,7 @@ from orchestra.pb import agent_v1_pb2 as agent
     ("nodes", "is_large", "heartbeat_ms", "silence_ms"),
     [
         (100, False, 5000, 3000),
-        (101, True, 5000, 3000),
+        (101, True, 5000, 3500),
         (301, True, 10_000, 5000),
         (5000, True, 20_000, 9000),
     ],
