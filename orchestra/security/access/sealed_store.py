@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final, Self
 
+from orchestra.aio.slices import give_way
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import REGISTRY, Kind
 from orchestra.pb import trust_v1_pb2 as pb
@@ -37,6 +38,7 @@ _OBJECTS: Final = REGISTRY.encode()
 _MARK: Final = b"\0sealed1"
 _HEAD_BYTES: Final = len(_MARK) + 2
 _PAGE_KEYS: Final = 16
+_STEP_KEYS: Final = 2000
 _RETRY_SECONDS: Final = 1.0
 
 
@@ -55,12 +57,12 @@ def is_plain(value: bytes) -> bool:
     return value.startswith(b"\x0a")
 
 
-def _has_sealed(result: RangeResult) -> bool:
-    return any(kv.value.startswith(_MARK) and kv.key.startswith(_OBJECTS) for kv in result.kvs)
+def _has_sealed(kvs: Sequence[KeyValue]) -> bool:
+    return any(kv.value.startswith(_MARK) and kv.key.startswith(_OBJECTS) for kv in kvs)
 
 
 class SealedStore:
-    """A Store for the ObjectStore, whose transactions write only in `success` and read only in `failure`."""
+    """A Store for the ObjectStore, whose transactions write only in a `success` that reads nothing."""
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
         self._store = store
@@ -89,7 +91,12 @@ class SealedStore:
     async def range(self, request: Range) -> RangeResult:
         """Reads a range of keys, and decrypts the objects that are sealed."""
         result = await self._store.range(request)
-        return await self._opened_all(result) if _has_sealed(result) else result
+        for first in range(0, len(result.kvs), _STEP_KEYS):
+            if first:
+                await give_way(for_answer=True)
+            if _has_sealed(result.kvs[first : first + _STEP_KEYS]):
+                return await self._opened_all(result)
+        return result
 
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction. It seals the objects of encrypted resources, and opens what it reads."""
@@ -98,7 +105,7 @@ class SealedStore:
             success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
             request = replace(request, success=success)
         result = await self._store.txn(request)
-        if result.succeeded:
+        if not (result.responses and isinstance(result.responses[0], RangeResult)):
             return result
         responses = [
             await self._opened_all(each) if isinstance(each, RangeResult) else each

@@ -6,6 +6,7 @@ from orchestra.aio.deadlines import Deadlines
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import record
 from orchestra.store.kv.contract import Store
+from orchestra.store.mvcc.checks import MAX_OPERATIONS
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects.errors import NOT_THE_LEADER, RETRY_AFTER_MS, mapped
 
@@ -57,6 +58,16 @@ class GuardedStore:
         """
         found = (await self.range(Range(key, serializable=serializable))).kvs
         return found[0] if found else None
+
+    async def get_all(self, keys: Sequence[bytes], revision: int) -> list[KeyValue]:
+        """Reads those of the keys that exist at a revision. Raises: what `range` raises."""
+        found: list[KeyValue] = []
+        for first in range(0, len(keys), MAX_OPERATIONS):
+            reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
+            with mapped(), self._deadlines.one():
+                result = await self.unguarded.txn(Txn(success=reads))
+            found += (kv for each in result.responses if isinstance(each, RangeResult) for kv in each.kvs)
+        return found
 
     async def commit(
         self, compare: Sequence[Compare], ops: Sequence[Op], look: Sequence[bytes] = ()

@@ -3,16 +3,18 @@
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
 from orchestra.aio.slices import give_way
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token
 from orchestra.store.objects.encoding import Decoder, encoded, with_revision
 from orchestra.store.objects.filters import Filter, Sieve
 from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.node_index import NODE_FIELD, NodeIndex
 
 __all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
 
@@ -172,6 +174,8 @@ class Lister:
 
     async def _read(self, wanted: Filter, at: Position, limit: int) -> RawPage:
         """Reads a page in chunks, an unlimited list at once: a local store returns references, not copies."""
+        if (page := await self._read_node(wanted, at, limit)) is not None:
+            return page
         taken: list[KeyValue] = []
         start, end, revision = at.start, wanted.keys()[1], max(at.revision, 0)
         sieve, size = Sieve(wanted, self._decoder), CHUNK_KEYS
@@ -202,6 +206,21 @@ class Lister:
             start = result.kvs[-1].key + b"\0"
             if wanted.refine is None:
                 size = min(4 * size, _CHUNK_KEYS_MAX)
+
+    @cached_property
+    def _by_node(self) -> NodeIndex:
+        return NodeIndex(self._store)
+
+    async def _read_node(self, wanted: Filter, at: Position, limit: int) -> RawPage | None:
+        """Reads the newest pods of one node by their index. None for any other list, or several pages."""
+        is_wide = wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
+        if not is_wide or not (node := wanted.exact(NODE_FIELD)):
+            return None
+        keys, revision = await self._by_node.keys_on(node)
+        if len(keys) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
+            return None
+        kvs = await self._store.get_all([key for key in keys if key >= at.start], revision)
+        return RawPage(await Sieve(wanted, self._decoder).all_selected(kvs), revision, "", None)
 
     @staticmethod
     def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:

@@ -8,11 +8,13 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Credentials
+from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.security.access.sealed_store import key_number
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.integration.scripted_agent import pod_on
 from tests.needs import needs
 from tests.unit.objects.custom.samples import manifest
 from tests.waiting import until
@@ -204,3 +206,13 @@ async def test_a_secret_that_does_not_decrypt_is_named_and_stops_nothing(tmp_pat
         assert "orchestra delete secret s -n default" in (await master.run("get secrets"))[2]
         await master.good("delete secret s")
         await master.good("create secret generic s --from-literal=k=v")
+
+
+async def test_encrypted_pods_are_listed_by_their_node(tmp_path):
+    async with secure_master(tmp_path) as master:
+        await master.good("cluster encrypt pods")
+        for name in "ab":
+            await master.owner.create(pod_on("n1", name))
+            assert name in [
+                each.metadata.name for each in await master.owner.list(POD, "", fields="spec.nodeName=n1")
+            ]

@@ -1,0 +1,113 @@
+"""An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
+
+A DaemonSet's pods list their own node's, so without it their start would cost nodes times pods.
+"""
+
+import asyncio
+from functools import lru_cache
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.slices import give_way
+from orchestra.objects.codec.excerpts import excerpter
+from orchestra.objects.kinds import POD
+from orchestra.pb import core
+from orchestra.store.kv.contract import Compacted
+from orchestra.store.mvcc.model import EventType, KeyValue, Range
+from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.filters import Filter
+from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore
+
+NODE_FIELD: Final = "spec.nodeName"
+_STEP_KEYS: Final = 200
+# Stands for the node of a pod that cannot be decoded, which may be any.
+_DAMAGED: Final = "?"
+
+
+@lru_cache(16_384)
+def _node_in(excerpt: bytes) -> str:
+    return core.Pod.FromString(excerpt).spec.nodeName
+
+
+class NodeIndex:
+    """It is built at its first use, and each later use reads the changes since the last one.
+
+    So it costs nothing while nobody asks. Bound: two entries for each pod.
+    """
+
+    def __init__(self, store: GuardedStore) -> None:
+        self._store = store
+        self._range = Filter(POD).keys()
+        self._cut = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
+        self._lock = asyncio.Lock()
+        self._keys: dict[str, set[bytes]] = {}
+        self._nodes: dict[bytes, str] = {}
+        # It has all changes up to the first revision. After a cancelled call it has some up to the second.
+        self._revision = self._begun = 0
+
+    async def keys_on(self, node: str) -> tuple[list[bytes], int]:
+        """The sorted keys of a node's pods, and the revision at which they are so, which is a current one.
+
+        Raises: Unavailable, DeadlineExceeded.
+        """
+        known = self._revision
+        newest = (await self._store.range(Range(self._range[0], count_only=True))).revision
+        async with self._lock:
+            if newest < known:
+                # An external etcd was restored from a backup.
+                self._revision = self._begun = 0
+            if not (self._revision and await self._follow(max(newest, self._begun))):
+                await self._read_all()
+            return sorted({*self._keys.get(node, ()), *self._keys.get(_DAMAGED, ())}), self._revision
+
+    async def _follow(self, revision: int) -> bool:
+        """Reads the changes up to a revision. Returns False if the store no longer has them."""
+        if self._revision >= revision:
+            return True
+        with mapped(), self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch:
+            while self._revision < revision:
+                watch.request_progress()
+                try:
+                    async with asyncio.timeout(TIMEOUT_SECONDS):
+                        batch = await anext(watch)
+                except Compacted:
+                    return False
+                self._begun = max(self._begun, batch.revision)
+                for event in batch.events:
+                    await give_way(for_answer=True)
+                    if event.type is EventType.DELETE:
+                        self._remove(event.kv.key)
+                    else:
+                        self._put(event.kv)
+                self._revision = max(self._revision, batch.revision)
+        return True
+
+    async def _read_all(self) -> None:
+        """Compares the index with all pods, and decodes those that have changed."""
+        result = await self._store.range(Range(*self._range))
+        self._begun, gone = result.revision, self._nodes.copy()
+        for first in range(0, len(result.kvs), _STEP_KEYS):
+            await give_way(for_answer=True)
+            for kv in result.kvs[first : first + _STEP_KEYS]:
+                if gone.pop(kv.key, None) is None or kv.mod_revision > self._revision:
+                    self._put(kv)
+        for key in gone:
+            await give_way(for_answer=True)
+            self._remove(key)
+        self._revision = result.revision
+
+    def _put(self, kv: KeyValue) -> None:
+        try:
+            node = _node_in(self._cut(kv.value))
+        except DecodeError:
+            node = _DAMAGED
+        self._remove(kv.key)
+        self._nodes[kv.key] = node
+        self._keys.setdefault(node, set()).add(kv.key)
+
+    def _remove(self, key: bytes) -> None:
+        if (node := self._nodes.pop(key, None)) is not None:
+            self._keys[node].remove(key)
+            if not self._keys[node]:
+                del self._keys[node]
