@@ -358,10 +358,10 @@ class AgentHub:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
                 if session.spawner_calls:
                     self._vouching.said_goodbye(node, session.instance, now_ns)
-        if session.restarting_seconds is None:
-            log.info("agent disconnected", node=node)
-        else:
+        if session.restarting_seconds is not None:
             log.info("agent restarts", node=node, within_s=session.restarting_seconds)
+        elif not self._stopping:
+            log.info("agent disconnected", node=node)
         session.end()
 
     def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

@@ -68,7 +68,7 @@ class RebootsReconciler:
         self._owners = (of(REPLICA_SET), of(REPLICATION_CONTROLLER), of(STATEFUL_SET))
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
-        self._nodes.subscribe(self._node_changed)
+        self._nodes.subscribe(self._node_changed, replays=False)
         self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
 
     def all_keys(self) -> list[Key]:
@@ -82,7 +82,7 @@ class RebootsReconciler:
     async def reconcile(self, key: Key) -> Outcome:
         """Takes the plan's next steps."""
         await self._writes.seen(key, self._nodes, self._pods)
-        if not any(map(_is_concerned, self._nodes.list())):
+        if not any([_is_concerned(node) async for node in self._nodes.each()]):
             return DONE
         # A write with an unknown outcome may have begun a reboot, or evicted a pod.
         await self._objects.check_guards()

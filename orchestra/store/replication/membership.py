@@ -6,6 +6,7 @@ addresses.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import raft_v1_pb2 as pb
@@ -139,6 +140,7 @@ def encode(members: Iterable[MemberInfo]) -> bytes:
     return pb.Membership(members=map(encode_member, ordered)).SerializeToString(deterministic=True)
 
 
+@lru_cache(8)
 def decode(configuration: Configuration, *, committed: Configuration | None = None) -> Membership:
     """All members of a configuration, ordered by id. One that the context lacks has an id only.
 
