@@ -3,6 +3,9 @@
 All tasks of a loop share one allowance for each turn. A task calls `give_way` between two small steps, and
 waits there for a later turn once the allowance is spent. Caches have a second allowance, because all other
 work depends on them, and long answers to calls have a third.
+
+A write may cost the caches more than its writer. So bulk work almost stops while they are behind: otherwise
+they would fall back for as long as it lasts.
 """
 
 import asyncio
@@ -22,12 +25,20 @@ SLICE_SECONDS: Final = 0.003
 SLICE_STEPS: Final = 64
 # How many waiting tasks wake in one turn. Those for which the allowance does not suffice stay first in line.
 _WAKE_AT_ONCE: Final = 32
+# Caches are behind once their allowance has run out in so many turns in a row.
+BEHIND_TURNS: Final = 20
 
 
 class _Allowance:
-    """What bulk work has used of the current turn, and the tasks that wait for a later one."""
+    """What bulk work has used of the current turn, and the tasks that wait for a later one.
 
-    def __init__(self) -> None:
+    caches: an allowance that comes first. While that one is behind, this one has a single step in a turn.
+    """
+
+    def __init__(self, caches: "_Allowance | None" = None) -> None:
+        self._caches = caches
+        # The turns in a row in which it has run out.
+        self.short_turns = 0
         self.is_timed = False
         self.waiting: deque[asyncio.Future[None]] = deque()
         self.woken: list[asyncio.Future[None]] = []
@@ -42,6 +53,8 @@ class _Allowance:
             self._ends = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
             self.renew_soon()
             return True
+        if self._caches is not None and self._caches.short_turns >= BEHIND_TURNS:
+            return False
         return time.monotonic() < self._ends if self.is_timed else self._steps <= SLICE_STEPS
 
     def renew_soon(self) -> None:
@@ -53,10 +66,11 @@ class _Allowance:
         self._steps, self._is_renewal_due = 0, False
         self.waiting.extendleft(reversed(self.woken))
         self.woken.clear()
+        self.short_turns = self.short_turns + 1 if self.waiting else 0
         for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
             if not (waiter := self.waiting.popleft()).done():
                 waiter.set_result(None)
-        if self.waiting:
+        if self.short_turns:
             self.renew_soon()
 
 
@@ -65,7 +79,10 @@ _allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[_Allowance
 
 def _of_loop() -> tuple[_Allowance, ...]:
     loop = asyncio.get_running_loop()
-    return _allowances.get(loop) or _allowances.setdefault(loop, (_Allowance(), _Allowance(), _Allowance()))
+    if (found := _allowances.get(loop)) is None:
+        caches = _Allowance()
+        found = _allowances[loop] = _Allowance(caches), caches, _Allowance()
+    return found
 
 
 def slice_by_time() -> None:

@@ -11,9 +11,9 @@ from orchestra.store.informer import Informer
 log = get_logger("controllers.node")
 
 # Agents that connect late extend the startup grace of the others up to this many times, and once more for
-# each further number of nodes.
+# each further number of nodes. Agents that all need everything anew may come at only ten a second.
 GRACE_EXTENSIONS_MAX = 5
-NODES_PER_EXTENSION = 250
+NODES_PER_EXTENSION = 50
 
 
 class NodeHealth:

@@ -96,7 +96,7 @@ class HistoryWatch:
         if self._behind:
             # Catching up on a long history must not starve other tasks.
             await asyncio.sleep(0)
-            await give_way()
+            await give_way(for_answer=True)
         while True:
             batch = self.take()
             if batch is not None:

@@ -1,6 +1,6 @@
 import asyncio
 
-from orchestra.aio.slices import SLICE_STEPS, give_way, sliced
+from orchestra.aio.slices import BEHIND_TURNS, SLICE_STEPS, give_way, sliced
 
 
 async def steps_by_turn(work):
@@ -49,3 +49,38 @@ async def test_cancelled_tasks_hold_up_no_other():
         task.cancel()
     await asyncio.wait(tasks)
     assert not tasks[-1].cancelled()
+
+
+async def test_a_cache_keeps_up_with_writers_whose_steps_cost_it_more():
+    lags, unseen, has_work = [], 0, asyncio.Event()
+
+    async def write():
+        nonlocal unseen
+        async for _ in sliced(range(200)):
+            unseen += 3
+            lags.append(unseen)
+            has_work.set()
+
+    async def follow():
+        nonlocal unseen
+        while await has_work.wait():
+            has_work.clear()
+            while unseen:
+                await give_way(for_cache=True)
+                unseen -= 1
+
+    following = asyncio.ensure_future(follow())
+    await asyncio.gather(*(write() for _ in range(100)))
+    following.cancel()
+    assert max(lags) <= 3 * SLICE_STEPS * (BEHIND_TURNS + 3)
+
+
+async def test_bulk_work_goes_on_beside_a_cache_that_is_behind_and_is_as_before_afterwards():
+    async def fill(step):
+        for _ in range(2 * BEHIND_TURNS * SLICE_STEPS):
+            await give_way(for_cache=True)
+            step("cache")
+
+    turns = await steps_by_turn(lambda step: [fill(step), count(step, "bulk", 100 * SLICE_STEPS)])
+    counts = [turn.count("bulk") for turn in turns]
+    assert (counts[BEHIND_TURNS + 5], counts[-2]) == (1, SLICE_STEPS)
