@@ -216,9 +216,10 @@ class Lister:
         is_wide = wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
         if not is_wide or not (node := wanted.exact(NODE_FIELD)):
             return None
-        keys, revision = await self._by_node.keys_on(node)
-        if len(keys) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
+        found = await self._by_node.keys_on(node)
+        if found is None or len(found[0]) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
             return None
+        keys, revision = found
         kvs = await self._store.get_all([key for key in keys if key >= at.start], revision)
         return RawPage(await Sieve(wanted, self._decoder).all_selected(kvs), revision, "", None)
 

@@ -4,12 +4,15 @@ A DaemonSet's pods list their own node's, so without it their start would cost n
 """
 
 import asyncio
+import contextvars
 from functools import lru_cache
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.slices import give_way
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
@@ -19,8 +22,12 @@ from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.filters import Filter
 from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore
 
+log = get_logger("store.objects")
+
 NODE_FIELD: Final = "spec.nodeName"
-_STEP_KEYS: Final = 200
+# Building the index takes several times as long as a look at all pods. With more than these, no list waits.
+AT_ONCE_PODS: Final = 1000
+_STEP_KEYS: Final = 100
 # Stands for the node of a pod that cannot be decoded, which may be any.
 _DAMAGED: Final = "?"
 
@@ -45,21 +52,38 @@ class NodeIndex:
         self._nodes: dict[bytes, str] = {}
         # It has all changes up to the first revision. After a cancelled call it has some up to the second.
         self._revision = self._begun = 0
+        self._building: asyncio.Task[None] | None = None
 
-    async def keys_on(self, node: str) -> tuple[list[bytes], int]:
+    async def keys_on(self, node: str) -> tuple[list[bytes], int] | None:
         """The sorted keys of a node's pods, and the revision at which they are so, which is a current one.
 
-        Raises: Unavailable, DeadlineExceeded.
+        None while the index is being built. Raises: Unavailable, DeadlineExceeded.
         """
-        known = self._revision
-        newest = (await self._store.range(Range(self._range[0], count_only=True))).revision
+        if self._building is not None:
+            return None
+        known, (start, end) = self._revision, self._range
+        found = await self._store.range(Range(start, b"" if known else end, count_only=True))
+        if found.count > AT_ONCE_PODS:
+            self._building = self._building or asyncio.create_task(
+                self._build(), name="node-index", context=contextvars.Context()
+            )
+            return None
         async with self._lock:
-            if newest < known:
+            if found.revision < known:
                 # An external etcd was restored from a backup.
                 self._revision = self._begun = 0
-            if not (self._revision and await self._follow(max(newest, self._begun))):
+            if not (self._revision and await self._follow(max(found.revision, self._begun))):
                 await self._read_all()
             return sorted({*self._keys.get(node, ()), *self._keys.get(_DAMAGED, ())}), self._revision
+
+    async def _build(self) -> None:
+        try:
+            async with self._lock:
+                await self._read_all()
+        except ApiError as error:
+            log.warning("cannot index the pods by node: the next list tries again", why=error)
+        finally:
+            self._building = None
 
     async def _follow(self, revision: int) -> bool:
         """Reads the changes up to a revision. Returns False if the store no longer has them."""
@@ -88,7 +112,7 @@ class NodeIndex:
         result = await self._store.range(Range(*self._range))
         self._begun, gone = result.revision, self._nodes.copy()
         for first in range(0, len(result.kvs), _STEP_KEYS):
-            await give_way(for_answer=True)
+            await give_way(for_answer=self._building is None)
             for kv in result.kvs[first : first + _STEP_KEYS]:
                 if gone.pop(kv.key, None) is None or kv.mod_revision > self._revision:
                     self._put(kv)

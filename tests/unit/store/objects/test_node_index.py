@@ -10,6 +10,7 @@ from orchestra.objects.selectors import parse_field_selector, parse_label_select
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
+from orchestra.store.objects.node_index import AT_ONCE_PODS, NodeIndex
 from tests.unit.store.samples import pod
 
 
@@ -63,3 +64,15 @@ async def test_a_damaged_pod_of_the_node_is_not_left_out_in_silence(objects: Obj
     assert len((await objects.list(POD, fields=_on("n2"))).items) == 1
     with pytest.raises(UnreadableObject):
         await objects.list(POD, fields=_on("n1"))
+
+
+async def test_no_list_waits_while_many_pods_are_indexed(objects: ObjectStore, store) -> None:
+    puts = [_put(f"p{at}", f"n{at % 100}") for at in range(AT_ONCE_PODS + 100)]
+    for first in range(0, len(puts), 100):
+        await store.txn(Txn(success=puts[first : first + 100]))
+    index = NodeIndex(objects.guarded_store)
+    assert await index.keys_on("n7") is None
+    assert len((await objects.list(POD, fields=_on("n7"))).items) == 11
+    await store.txn(Txn(success=[DeleteRange(puts[7].key)]))
+    await asyncio.sleep(1)
+    assert await index.keys_on("n7") == (sorted(put.key for put in puts[107::100]), store.revision)

@@ -65,7 +65,8 @@ async def test_pages_have_what_the_selectors_match(labels: str, fields: str) -> 
             break
     assert keys == [each.metadata.name for each in PODS if wanted.matches(each)]
     assert decoder.decoded < 50
-    assert store.reads <= 2 * (1 + len(keys) // 200)
+    # The first list of a node's pods also counts all pods, and has them indexed.
+    assert store.reads <= 2 * (1 + len(keys) // 200 + fields.endswith("=n7"))
 
 
 async def test_a_damaged_object_is_named() -> None:
