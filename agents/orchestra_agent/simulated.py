@@ -58,6 +58,7 @@ class SimulatedAgent:
     """One simulated agent: a SessionHandler without a machine.
 
     master: the masters' addresses, with commas between them. pods: those of an earlier agent of the node.
+    handshakes: is held while it connects, so that the agents of one process do not stall each other.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class SimulatedAgent:
         *,
         clock: Clock | None = None,
         pods: SimulatedPods | None = None,
+        handshakes: asyncio.Semaphore | None = None,
     ) -> None:
         self.name = name
         self.address = address
@@ -86,6 +88,7 @@ class SimulatedAgent:
         sampler = SimulatedSampler(self.pods.containers, self._load_now, self._clock)
         self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
         self._identity: Any = None
+        self._handshakes = handshakes or contextlib.nullcontext()
         self._instance = os.urandom(8).hex()
         # The pods that have been ordered, with the calls for their tokens.
         self._starting: asyncio.Queue[tuple[core.Pod, Any]] = asyncio.Queue()
@@ -115,7 +118,8 @@ class SimulatedAgent:
     @contextlib.asynccontextmanager
     async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
         async with open_channel(master, keepalive=AGENT_KEEPALIVE, tls=self.tls) as channel:
-            await channel.connected()
+            async with self._handshakes:
+                await channel.connected()
             self.connections += 1
             yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
 

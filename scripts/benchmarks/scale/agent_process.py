@@ -21,6 +21,9 @@ from orchestra.base import log as logging
 from orchestra.base.descriptors import raise_open_files_limit
 from orchestra_agent.simulated import SimulatedAgent, address_of, run_agents
 
+# Hundreds of handshakes in one turn would make all agents of this process miss their pings, as no real ones do.
+_HANDSHAKES_AT_ONCE = 32
+
 
 class Counts(NamedTuple):
     """Sums over agents."""
@@ -62,9 +65,10 @@ async def _main(masters: str, numbers: range, file: Path) -> None:
     if file.exists():
         with file.open("rb") as saved:
             kept = [pickle.load(saved) for _ in numbers]
-    agents = []
+    agents, handshakes = [], asyncio.Semaphore(_HANDSHAKES_AT_ONCE)
     for number, (tls, pods) in zip(numbers, kept, strict=True):
-        agents.append(SimulatedAgent(f"sim-{number}", address_of(number), masters, pods=pods))
+        name, address = f"sim-{number}", address_of(number)
+        agents.append(SimulatedAgent(name, address, masters, pods=pods, handshakes=handshakes))
         agents[-1].tls = tls
     await first_of(run_agents(agents, masters.partition(",")[0]), _answer(agents, file))
 
