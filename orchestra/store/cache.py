@@ -50,10 +50,10 @@ class _Bucket(dict[_Entry, None]):
 class _Index:
     """Entries by the values that `by` returns for their objects. One for which it raises is left out."""
 
-    __slots__ = ("bit", "buckets", "by", "errors", "name", "of_owners", "sparse")
+    __slots__ = ("bit", "buckets", "by", "errors", "name", "of_metadata", "sparse")
 
-    def __init__(self, name: str, bit: int, by: IndexBy, sparse: bool, of_owners: bool) -> None:
-        self.name, self.bit, self.by, self.sparse, self.of_owners = name, bit, by, sparse, of_owners
+    def __init__(self, name: str, bit: int, by: IndexBy, sparse: bool, of_metadata: bool) -> None:
+        self.name, self.bit, self.by, self.sparse, self.of_metadata = name, bit, by, sparse, of_metadata
         self.errors = 0
         self.buckets: dict[str, _Bucket] = {}
 
@@ -181,6 +181,12 @@ class ObjectCache:
             if entry in bucket:
                 yield self._look(entry) if entry.obj is None else entry.obj
 
+    def one_in(self, index: str, value: str) -> ApiObject | None:
+        """The last object that has got a value in an index, None if none has it."""
+        for entry in reversed(self._indexes[index].buckets.get(value, ())):
+            return self._revive(entry) if entry.obj is None else entry.obj
+        return None
+
     def count_in(self, index: str, value: str) -> int:
         """How many objects have a value in an index. It decodes none."""
         return len(self._indexes[index].buckets.get(value, ()))
@@ -189,16 +195,16 @@ class ObjectCache:
         """The revisions of the objects with a value in an index. It decodes none."""
         return [entry.revision for entry in self._indexes[index].buckets.get(value, ())]
 
-    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False, of_owners: bool = False) -> None:
+    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False, of_metadata: bool = False) -> None:
         """Adds an index by the values that `by`, a pure function, returns for each object.
 
         sparse: most objects have no values, and get none while their spec stays the same.
-        of_owners: the values stay the same while the object's owner references do.
+        of_metadata: the values stay the same while the object's metadata does.
         A second index of the same name is taken to be the same.
         """
         if name in self._indexes:
             return
-        index = self._indexes[name] = _Index(name, 1 << len(self._indexes), by, sparse, of_owners)
+        index = self._indexes[name] = _Index(name, 1 << len(self._indexes), by, sparse, of_metadata)
         for entries in self._entries.values():
             for entry in entries.values():
                 index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
@@ -221,7 +227,7 @@ class ObjectCache:
             self._keep_decoded(entry)
         for index in self._indexes.values():
             if not (
-                (index.of_owners and not parts & METADATA)
+                (index.of_metadata and not parts & METADATA)
                 or (index.sparse and not parts & SPEC and not entry.indexed & index.bit)
             ):
                 index.file(entry, new)

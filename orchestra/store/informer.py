@@ -18,6 +18,7 @@ from orchestra.objects.outlines import outline_of
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject, name_only, with_revision
+from orchestra.store.objects.gathering import Gathering
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
 from orchestra.store.parts import ALL_PARTS
 
@@ -103,8 +104,8 @@ class Informer(ObjectCache):
         self._handlers: tuple[tuple[Handler, int], ...] = ()
         # For a handler: the parts that its update may have touched. See `orchestra.store.parts`.
         self.changed = ALL_PARTS
-        # Whether the cache has only a part of the watch's last batch.
-        self._is_applying = False
+        # Whether the cache has only a part of the watch's last batch, or may lack it whole.
+        self._is_applying = self._is_reading_ahead = False
         self._revision = 0
         self._resume = False
         self._lists = 0
@@ -113,8 +114,9 @@ class Informer(ObjectCache):
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch | None = None
-        self.add_index(BY_OWNER, owners, of_owners=True)
-        self.add_index(BY_CONTROLLER, controller, of_owners=True)
+        self._gathering: Gathering | None = None
+        self.add_index(BY_OWNER, owners, of_metadata=True)
+        self.add_index(BY_CONTROLLER, controller, of_metadata=True)
         self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
         if "spec" in fields and hasattr(kind.new().spec, "nodeName"):
             self.add_index(BY_NODE, node_name)
@@ -166,11 +168,17 @@ class Informer(ObjectCache):
             unsubscribe()
         return self.subscribe(handler, replays=False)
 
+    def gather(self, *, is_on: bool) -> None:
+        """While it is on, the cache takes a burst of changes seconds late, and skips the states between."""
+        if self._gathering is not None:
+            self._gathering.hurry()
+        self._gathering = Gathering(self._objects.clock) if is_on else None
+
     def has_seen(self, revision: int) -> bool:
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
-        return self._revision >= revision or (
-            self._watch is not None and not self._is_applying and self._watch.read_revision >= revision
-        )
+        if self._watch is None or self._is_applying or self._is_reading_ahead:
+            return self._revision >= revision
+        return self._revision >= revision or self._watch.read_revision >= revision
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
         """Returns once the cache has every change of its kind up to a revision: to read one's own writes.
@@ -182,6 +190,8 @@ class Informer(ObjectCache):
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = revision
+        if self._gathering is not None:
+            self._gathering.hurry()
         if self._watch is not None:
             self._watch.request_progress()
         try:
@@ -241,11 +251,16 @@ class Informer(ObjectCache):
                     backoff.reset()
                 async for batch in watch:
                     backoff.reset()
-                    await self._apply(batch)
+                    if self._gathering is None or self._waiters:
+                        await self._apply(batch)
+                    else:
+                        self._is_reading_ahead = True
+                        await self._apply(await self._gathering.merged(batch, watch))
+                        self._is_reading_ahead = False
             finally:
                 self._watch = None
                 self._resume &= not self._is_applying
-                self._is_applying = False
+                self._is_applying = self._is_reading_ahead = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
     def _key(self, obj: ApiObject) -> Key:

@@ -18,7 +18,7 @@ MANY = 4 * SLICE_STEPS
 INDEXES = {
     "labels": (lambda obj: sorted(obj.metadata.labels.values()), {}),
     "node": (lambda obj: [obj.spec.nodeName] if obj.spec.nodeName else [], {"sparse": True}),
-    "owner": (owners, {"of_owners": True}),
+    "owner": (owners, {"of_metadata": True}),
 }
 
 

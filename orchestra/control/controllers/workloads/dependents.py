@@ -50,7 +50,7 @@ class Dependents:
         self._queue = queue
         self._writes = writes
         self._matters = matters
-        self.cache.add_index(_ORPHANS, _orphan_namespace, of_owners=True)
+        self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(_ADOPTING, lambda owner: (owner.metadata.namespace,) if adopts(owner) else ())
         self.owners.subscribe(self._owner_changed)
         self.cache.subscribe(self._dependent_changed)
