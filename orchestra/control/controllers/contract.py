@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.bursts import PodBursts
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.pod_selections import PodSelections
@@ -85,9 +86,12 @@ class ControllerContext:
     settings: ControllerSettings
     loads: PodLoads
     selections: PodSelections = field(init=False)
+    bursts: PodBursts = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelections(self.informers.of(POD)))
+        object.__setattr__(self, "bursts", PodBursts(self.clock))
+        self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def is_waiting(self) -> bool:

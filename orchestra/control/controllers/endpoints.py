@@ -34,6 +34,7 @@ from orchestra.control.controllers.plans.endpoints import (
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
 from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.sleep.sleepers import Sleepers
+from orchestra.control.controllers.slow_lane import SlowLane
 from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.network import ZONE_LABEL
@@ -72,6 +73,10 @@ def _versions(service: core.Service, slices: Iterable[discovery.EndpointSlice]) 
     }
 
 
+def _serves(slices: Iterable[discovery.EndpointSlice]) -> bool:
+    return any(endpoint.conditions.ready for each in slices for endpoint in each.endpoints)
+
+
 def service_of(found: discovery.EndpointSlice) -> tuple[str, ...]:
     """The values of a slice in the index BY_SERVICE."""
     name = found.metadata.labels.get(endpoints.SERVICE_NAME_LABEL, "")
@@ -106,6 +111,7 @@ class EndpointsReconciler:
         self._selectors = Selectors(context.selections, self._pod_changed)
         self._progress: dict[Key, _Progress] = {}
         self._pace = Pace(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
+        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
         self._sleepers = sleepers
         sleepers.on_service = self._plan_anew
         self._cut_off = cut_off
@@ -127,6 +133,7 @@ class EndpointsReconciler:
 
     def _plan_anew(self, key: Key) -> None:
         self._progress.pop(key, None)
+        self._lane.leave(key)
         self.queue.add(key)
 
     def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
@@ -192,6 +199,10 @@ class EndpointsReconciler:
         due_ns = progress.written_ns + min(progress.rest_ns, progress.patience_ns)
         if is_patch and not wakes and due_ns > self._now_ns():
             return until(due_ns, self._now_ns())
+        can_wait = is_patch and not wakes and progress.patience_ns == _GATHER_NS and _serves(slices)
+        if can_wait and not self._lane.admits(key):
+            return DONE
+        self._lane.leave(key)
         changed = progress.changed
         progress.versions, progress.changed, progress.patience_ns = None, {}, _GATHER_NS
         observed = self._observe(service, slices, changed if is_patch and not wakes else None, wakes)

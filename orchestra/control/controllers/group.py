@@ -14,7 +14,6 @@ from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceRe
 from orchestra.control.controllers.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.autoscaling.starting import Autoscaling
 from orchestra.control.controllers.budgets import BudgetsReconciler
-from orchestra.control.controllers.bursts import PodBursts
 from orchestra.control.controllers.certificates import Authority, RootCaReconciler, SigningReconciler
 from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
 from orchestra.control.controllers.contract import ControllerContext
@@ -54,7 +53,7 @@ from orchestra.control.controllers.token_secrets import TokenSecretsReconciler
 from orchestra.control.controllers.unenforced_policies import UnenforcedPoliciesReconciler
 from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
-from orchestra.objects.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
@@ -91,9 +90,7 @@ class ControllerGroup:
         self.autoscaling = Autoscaling(context, apis)
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
         self.service_use = ServiceUse(self.sleepers)
-        bursts = PodBursts(clock)
-        informers.of(POD).subscribe(bursts.pod_changed, replays=False)
-        paced = bursts.cooldown_ns
+        paced = context.bursts.cooldown_ns
         self.controllers: tuple[Runnable, ...] = (
             # A node needs two writes, one after the other, and hundreds of nodes may be lost at once.
             Controller("node-lifecycle", self.nodes, 4 * workers),
@@ -105,7 +102,8 @@ class ControllerGroup:
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
-            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), workers, paced),
+            # Thousands of sets may each lack a pod or two, and a worker waits for the commit of each.
+            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, paced),
             Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
             Controller("statefulset", StatefulSetReconciler(context), workers),
             Controller("deployment", DeploymentReconciler(context), workers, paced),

@@ -16,6 +16,7 @@ from orchestra.control.controllers.plans.endpoints import (
     is_managed,
     keeps_slices,
 )
+from orchestra.control.controllers.slow_lane import SlowLane
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, ApiObject
 from orchestra.pb import core, discovery
@@ -43,6 +44,7 @@ class MirroringReconciler:
         self._pace = Pace(max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS)
         # The Services that have waited for their turn.
         self._waited: set[Key] = set()
+        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
         self._slices = context.informers.of(ENDPOINT_SLICE)
@@ -70,6 +72,7 @@ class MirroringReconciler:
         slices = self._slices.by_index(BY_SERVICE, "/".join(key))
         await self._mirror(key, service, found, list(filter(_is_mirror, slices)))
         if service is None:
+            self._lane.leave(key)
             if (
                 found is not None
                 and found.metadata.labels.get(mirroring.FILLED_BY_LABEL) == mirroring.FILLED_BY
@@ -78,6 +81,8 @@ class MirroringReconciler:
             return DONE
         managed = list(filter(is_managed, slices))
         if not managed or not keeps_slices(service) or service.metadata.HasField("deletionTimestamp"):
+            return DONE
+        if not has_waited and not self._lane.admits(key):
             return DONE
         if not has_waited and self._pace.spend(self._now_ns(), 0):
             self._waited.add(key)

@@ -20,7 +20,9 @@ from orchestra.control.controllers.plans import backoff, replicas
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, pod_matters
 from orchestra.control.controllers.plans.replicas import ReplicaFailure, ReplicasObserved, ReplicasPlan
+from orchestra.control.controllers.slow_lane import SlowLane
 from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.census import PodCensus
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.pods import PodChanges, PodControl
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating
@@ -54,6 +56,8 @@ class ReplicasReconciler:
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replicas.wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
+        self._census = PodCensus(self._pods)
+        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
@@ -65,12 +69,10 @@ class ReplicasReconciler:
         await self._writes.seen(key, self._owners, self._pods)
         owner = self._owners.get(*key)
         if owner is None:
+            self._lane.leave(key)
             return DONE
         state = self._backoff.of(owner)
-        pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
-        # Used only to choose which pods to delete.
-        related = await self._related(owner) if len(pods) > replicas.wanted_replicas(owner) else None
-        observed, now_ns = ReplicasObserved(owner, pods, related, state.held), self._clock.wall_ns()
+        observed, now_ns = await self._observe(owner, state.held), self._clock.wall_ns()
         plan = await in_slices(replicas.planning(observed, now_ns))
         # A pod that has ended meanwhile is held back in the next reconcile.
         if self._backoff.of(owner).held == state.held:
@@ -87,8 +89,19 @@ class ReplicasReconciler:
             raise changes.error
         if plan.is_burst:
             return Outcome(0)
-        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_for(len(pods)))
+        cooldown_ns = cooldown_for(max(plan.counts.replicas, len(observed.pods)))
+        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
+
+    async def _observe(self, owner: ApiObject, held: int) -> ReplicasObserved:
+        if (counted := self._census.of(owner.metadata.uid, replicas.PODS_A_STEP)) is not None:
+            alike, inactive = counted
+            if replicas.needs_only_counts(owner, alike) and not self._dependents.orphans_for(owner):
+                return ReplicasObserved(owner, inactive, None, held, alike)
+        pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
+        # Used only to choose which pods to delete.
+        related = await self._related(owner) if len(pods) > replicas.wanted_replicas(owner) else None
+        return ReplicasObserved(owner, pods, related, held)
 
     async def _pods_of(self, owner: ApiObject) -> list[ApiObject]:
         """The pods that an owner controls. Many are read in slices, because they may need decoding."""
@@ -126,5 +139,16 @@ class ReplicasReconciler:
                 active = active.plus(replicas.counts_of(owner, pods, planned_ns), times)
         terminating = len(plan.terminating) + len(changes.terminating)
         status = replicas.status(owner, active, terminating, failure, self._clock.wall_ns())
-        if status != owner.status:
-            await self._writes.write_status(key_of(owner), owner, status)
+        key, is_changed = key_of(owner), status != owner.status
+        if is_changed and not plan.complete and self._can_wait(owner, status) and not self._lane.admits(key):
+            return
+        self._lane.leave(key)
+        if is_changed:
+            await self._writes.write_status(key, owner, status)
+
+    def _can_wait(self, owner: ApiObject, status: ApiObject) -> bool:
+        """Whether a new status has only other counts, and no rollout goes by them."""
+        controller = controller_of(owner.metadata)
+        sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()
+        is_rolling = sum(bool(each.spec.replicas or each.status.replicas) for each in sets) > 1
+        return not is_rolling and replicas.is_mere_progress(owner.status, status)

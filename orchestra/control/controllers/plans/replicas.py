@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans import backoff
-from orchestra.control.controllers.plans.ownership import Claim, claim
+from orchestra.control.controllers.plans.ownership import Claim, claim, selector_of
 from orchestra.control.controllers.plans.pods import (
     PodActions,
     available_at_ns,
@@ -38,6 +38,23 @@ FINISHED_MAX = 10
 CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
+class AlikePods(NamedTuple):
+    """The counts of an owner's active pods, which all have the labels of `sample`."""
+
+    sample: core.Pod
+    active: int
+    ready: int
+
+
+def needs_only_counts(owner: ApiObject, alike: AlikePods) -> bool:
+    """Whether the plan of an owner that adopts nothing has no active pod to delete, release or wait for."""
+    return (
+        alike.active <= wanted_replicas(owner)
+        and owner.spec.minReadySeconds <= 0
+        and selector_of(owner).matches(alike.sample.metadata.labels)
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicasObserved:
     """A ReplicaSet or ReplicationController and the pods that it may own.
@@ -45,12 +62,14 @@ class ReplicasObserved:
     pods: those that it controls, and orphans of its namespace.
     related_by_node: the active pods of all ReplicaSets of its Deployment, by node.
     held: how many pods ended so soon after their creation that their replacements wait.
+    alike: stands for the active pods, which `pods` then lacks. See `needs_only_counts`.
     """
 
     owner: ApiObject
     pods: Sequence[core.Pod]
     related_by_node: Mapping[str, int] | None = None
     held: int = 0
+    alike: AlikePods | None = None
 
 
 class PodCounts(NamedTuple):
@@ -68,7 +87,7 @@ class PodCounts(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ReplicasPlan:
-    """The actions, and the pods that the status counts (active, terminating), adopted ones included.
+    """The actions, and what the status counts, adopted pods included.
 
     held: how many missing pods are not created yet because of the back-off. complete: all pods that are
     wanted are ready. requeue_at_ns: wall time when the next ready pod becomes available.
@@ -77,7 +96,6 @@ class ReplicasPlan:
     actions: PodActions
     held: int
     complete: bool
-    active: tuple[core.Pod, ...]
     counts: PodCounts
     terminating: tuple[core.Pod, ...]
     requeue_at_ns: int | None
@@ -105,6 +123,9 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
     wanted, min_ready_seconds = wanted_replicas(owner), int(owner.spec.minReadySeconds)
     adopt, release, owned, active, terminating, finished, early = (list[core.Pod]() for _ in range(7))
     counts, due = PodCounts(), list[int | None]()
+    if (alike := observed.alike) is not None:
+        is_labelled = _has_labels(alike.sample, tuple(owner.spec.template.metadata.labels.items()))
+        counts = PodCounts(alike.active, alike.active * is_labelled, alike.ready, alike.ready)
     for number, pods in enumerate(batches(observed.pods, PODS_A_STEP)):
         if number:
             yield
@@ -120,7 +141,7 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
         counts = counts.plus(counts_of(owner, active[first:], now_ns))
         early += ready_in_future(active[first:], min_ready_seconds, now_ns)
         due.append(next_available_at(active[first:], min_ready_seconds, now_ns))
-    missing = 0 if deleting else wanted - len(active)
+    missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
     # An at-most-one pod is replaced only once it is gone: a terminating one may still run.
     create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), BURST_MAX)
@@ -134,7 +155,6 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
         ),
         held=held,
         complete=missing <= 0 and counts.ready == counts.replicas,
-        active=tuple(active),
         counts=counts,
         terminating=tuple(terminating),
         requeue_at_ns=min((at for at in due if at is not None), default=None),
@@ -253,6 +273,15 @@ def status(
         new.terminatingReplicas = terminating
     copy_conditions(new, old, failure, now_ns)
     return new
+
+
+def is_mere_progress(old: Any, new: Any) -> bool:
+    """Whether a new status answers no new spec, changes no condition, and tells of no total outage."""
+    return bool(
+        new.observedGeneration == old.observedGeneration
+        and new.conditions == old.conditions
+        and (new.readyReplicas or not old.readyReplicas)
+    )
 
 
 def copy_conditions(new: Any, old: Any, failure: ReplicaFailure | None, now_ns: int) -> None:

@@ -93,7 +93,8 @@ async def calls_for_a_pods_life(others: int) -> int:
         assert "one" not in endpoints(world)
         used = world.informers.of(RESOURCE_QUOTA).get("default", "web").status.used
         assert used["pods"].string == str(others)
-        return calls.total()
+        # The loop sorts its timers with these, also those that an earlier cluster has left.
+        return calls.total() - calls["__lt__"]
 
 
 async def test_a_pod_costs_the_same_beside_many_of_its_service_and_quota() -> None:
@@ -231,3 +232,19 @@ async def test_the_pods_of_a_removed_owner_are_collected_however_many_they_are()
         await world.until_all(lambda: len(world.pods) == 110)
         await world.objects.delete(REPLICA_SET, "default", "many")
         await world.until_all(lambda: not world.pods)
+
+
+async def calls_for_a_replacement(replicas: int) -> int:
+    async with cluster(1) as world:
+        await world.objects.create(replica_set("jobs", replicas))
+        await asyncio.sleep(600)
+        victim = world.active()[0].metadata.name
+        with counting_calls() as calls:
+            await world.objects.delete(POD, "default", victim, AT_ONCE)
+            await asyncio.sleep(5)
+        assert len(world.active()) == replicas
+        return calls["is_finished"]
+
+
+async def test_a_replacement_reads_none_of_the_sets_other_pods() -> None:
+    assert 0 < await calls_for_a_replacement(100) < await calls_for_a_replacement(5) + 50
