@@ -109,6 +109,7 @@ class ControlPlane:
             space=self.scheduler.space,
             large_nodes=settings.large_nodes,
         )
+        self.hub.rounds.is_burst = self.controllers.context.bursts.is_on
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
         # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.
         self.is_worn = asyncio.Event()
@@ -120,6 +121,7 @@ class ControlPlane:
             controller.pause()
         self.hub.follow()
         self.informers.of(POD).before_list = self._prepare
+        self.informers.of(POD).gather(is_on=True)
         self.informers.of_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
@@ -144,6 +146,9 @@ class ControlPlane:
 
     async def catch_up(self, term: LeaderTerm) -> None:
         """Takes over a term. Returns once the caches have all that earlier leaders have written."""
+        # Handlers must not take what the last leader has done to pods for events of this term.
+        self.informers.of(POD).gather(is_on=False)
+        await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retrying(self.objects.newest_revision, "what the newest revision is")
         for informer in self.informers:

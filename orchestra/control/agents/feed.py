@@ -22,6 +22,7 @@ from orchestra.control.controllers.plans.selections import Selections
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE, ApiObject, kind_of
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.pods.token_volume import for_agent
+from orchestra.objects.workloads.sleeping import WAKES
 from orchestra.store.informer import BY_NODE, Informers
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
@@ -186,6 +187,9 @@ class Feed:
         # First: orders carry the version that contains them.
         drained = self._draining.drains.slice_changed(old, new)
         self._share(old, new)
+        if new is not None and WAKES in new.metadata.annotations:
+            # Agents may hold connections for its first endpoint.
+            self._rounds.hurry()
         self._draining.notify(drained)
 
     def _share(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:

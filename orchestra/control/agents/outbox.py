@@ -156,6 +156,7 @@ class Outbox:
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             self._waiters.append((table.mark.number + bool(table.unsealed), done))
+            self._rounds.hurry()
             self._rounds.wake(self._wake)
         return done
 

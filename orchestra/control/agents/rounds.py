@@ -18,6 +18,8 @@ from orchestra.store.kv.contract import Store
 # How many agents a round wakes together. A cluster with no more than these is not paced.
 AT_ONCE: Final = 32
 AGENT_SECONDS: Final = 0.001
+# During a burst of pods, a round for which nothing waits takes this many times as long.
+BURST_FACTOR: Final = 4
 # How many outboxes of a large cluster wake in one turn of the loop, for whatever reason.
 _WAKES_MAX: Final = 64
 # A change waits for the rest of one round and then for its own. A third one allows for a busy master.
@@ -42,6 +44,9 @@ class Rounds:
         self._waking: OrderedDict[asyncio.Event, None] = OrderedDict()
         self._task: asyncio.Task[None] | None = None
         self._is_pacing = False
+        self.is_burst: Callable[[], bool] = bool
+        # The last mark that all agents were offered, and the number of the last one that is waited for.
+        self._offered, self._awaited = self.table.mark, 0
 
     @property
     def is_large(self) -> bool:
@@ -105,6 +110,14 @@ class Rounds:
         if self._waking:
             asyncio.get_running_loop().call_soon(self._wake_some)
 
+    def hurry(self) -> None:
+        """Keeps the full pace until all agents have been offered the changes so far."""
+        self._awaited = self.table.mark.number + bool(self.table.unsealed)
+
+    def _agent_seconds(self) -> float:
+        is_awaited = self._offered.number < self._awaited or self._offered.version != self._version()
+        return AGENT_SECONDS * (BURST_FACTOR if not is_awaited and self.is_burst() else 1)
+
     def refresh(self) -> None:
         """Seals the changes so far, unless they have to wait for the end of a round."""
         if self.table.unsealed and not self._is_pacing:
@@ -123,14 +136,15 @@ class Rounds:
         while True:
             self.refresh()
             readers, self._is_pacing = list(self._readers), self.is_large
+            mark = self.table.mark
             for first in range(0, len(readers), AT_ONCE):
                 batch, began = readers[first : first + AT_ONCE], loop.time()
                 for wake in batch:
                     self.wake(wake)
                 if self._is_pacing:
                     # The outboxes write in the next turns, and that time counts.
-                    await asyncio.sleep(began + len(batch) * AGENT_SECONDS - loop.time())
-            self._is_pacing = False
+                    await asyncio.sleep(began + len(batch) * self._agent_seconds() - loop.time())
+            self._is_pacing, self._offered = False, mark
             if not self.table.unsealed:
                 self._task = None
                 return

@@ -213,3 +213,24 @@ async def test_a_service_that_came_with_a_pod_goes_although_the_next_leader_has_
         await agents[2].connect(hub := await cluster.leader())
         await quiet()
         assert agents[2].view() == cluster.view(hub)
+
+
+@pytest.mark.parametrize(
+    ("numbers", "is_awaited", "is_slow"),
+    [([1, 2], False, True), ([2], False, False), ([1, 2], True, False)],
+)
+async def test_a_burst_slows_only_the_rounds_for_which_nothing_waits(large, numbers, is_awaited, is_slow):
+    async with running() as cluster:
+        await cluster.slice("a", [1])
+        agents = await cluster.connect(hub := await cluster.leader(), 3)
+        hub.rounds.is_burst = lambda: True
+        await cluster.service("first")
+        await asyncio.sleep(0.1)
+        await cluster.slice("a", numbers)
+        await asyncio.sleep(0.1)
+        if is_awaited:
+            hub.session(agents[0].name).outbox.applied()
+        await asyncio.sleep(10)
+        assert any(each.view() != cluster.view(hub) for each in agents) == is_slow
+        await asyncio.sleep(20)
+        assert all(each.view() == cluster.view(hub) for each in agents)
