@@ -11,7 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.scale.api import Api
 from scripts.benchmarks.scale.clusters import OwnCluster
-from scripts.benchmarks.scale.filling import PROBES, condition, ready_pods
+from scripts.benchmarks.scale.filling import PROBES, condition, none_is_pending, ready_pods
 from scripts.benchmarks.scale.progress import START_SECONDS, count_up, say
 from scripts.benchmarks.scale.usage import series
 from scripts.benchmarks.scale.workload import Application
@@ -180,6 +180,7 @@ async def cut_power(cluster: OwnCluster, pods: int, report: Report) -> None:
             await count_up("pods run on nodes with power", running, pods)
             notes: dict[str, float | int | str] = {"lost_nodes": lost, "lost_pods": pods - before.running}
             report(Figure("pods_run_elsewhere_s", time.monotonic() - began, "s", notes=notes))
+            await none_is_pending(cluster.api, pods)
             await ready.reach(pods)
             report(Figure("deployments_ready_s", time.monotonic() - began, "s"))
         finally:

@@ -71,6 +71,16 @@ async def nodes_take_pods(api: Api, count: int) -> None:
     await count_up("nodes are ready", usable, count, costly=True)
 
 
+async def none_is_pending(api: Api, pods: int) -> None:
+    """Waits until all pods have been reported. A workload's status may lag behind. Raises: Stalled."""
+
+    async def reported() -> int:
+        found = await api.insist("GET", "/api/v1/pods?fieldSelector=status.phase=Pending")
+        return pods - len(json.loads(found)["items"])
+
+    await count_up("pods are not pending", reported, pods, costly=True)
+
+
 async def what_is_wrong(api: Api) -> str:
     """Describes the nodes, pods and warnings of a cluster that does not advance."""
 

@@ -168,6 +168,8 @@ class Phases:
         """Times calls."""
         latencies = Latencies(self._cluster.api, self._applications, self._nodes)
         await latencies.warm_up()
+        # The masters may still be busy with the phase before.
+        await count_up("seconds have passed with all masters at rest", self._cluster.meter.rests, 1)
         async with self._metered("api"):
             async with latencies.measuring(_FULL_LISTS_PER_S):
                 await asyncio.sleep(self._seconds)
@@ -198,6 +200,7 @@ class Phases:
         await self._whole()
         async with self._metered("power"):
             await faults.cut_power(self._own, self._pods, self._report)
+        await filling.endpoints_are_complete(self._cluster.api, self._applications)
 
     async def _whole(self) -> None:
         """Waits until the agents run the workload and nothing else, so that a phase counts only its own pods."""
