@@ -96,6 +96,8 @@ class ReplicasPlan:
     actions: PodActions
     held: int
     complete: bool
+    # It lacks the pods that were observed only as counts.
+    active: tuple[core.Pod, ...]
     counts: PodCounts
     terminating: tuple[core.Pod, ...]
     requeue_at_ns: int | None
@@ -155,6 +157,7 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
         ),
         held=held,
         complete=missing <= 0 and counts.ready == counts.replicas,
+        active=tuple(active),
         counts=counts,
         terminating=tuple(terminating),
         requeue_at_ns=min((at for at in due if at is not None), default=None),

@@ -74,7 +74,8 @@ async def calls_for_a_pods_life(others: int) -> int:
             await add_pod(world, f"web-{number}")
         for each in (quota, budget):
             await world.objects.create(each)
-        await asyncio.sleep(5)
+        # The timers of the set-up expire meanwhile. Otherwise the count would include the work for them.
+        await asyncio.sleep(100)
         assert len(endpoints(world)) == others
 
         def finish(pod: core.Pod) -> None:
@@ -93,8 +94,7 @@ async def calls_for_a_pods_life(others: int) -> int:
         assert "one" not in endpoints(world)
         used = world.informers.of(RESOURCE_QUOTA).get("default", "web").status.used
         assert used["pods"].string == str(others)
-        # The loop sorts its timers with these, also those that an earlier cluster has left.
-        return calls.total() - calls["__lt__"]
+        return calls.total()
 
 
 async def test_a_pod_costs_the_same_beside_many_of_its_service_and_quota() -> None:

@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.clock import ManualClock
 from orchestra.control.controllers import bursts, slow_lane
 from orchestra.control.controllers.slow_lane import SlowLane
-from orchestra.objects.kinds import POD, REPLICA_SET
+from orchestra.objects.kinds import POD, REPLICA_SET, SERVICE
 from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.control.controllers.test_bursts import change
 from tests.unit.control.controllers.test_costs import add_pod, cluster
@@ -70,3 +70,22 @@ async def test_counts_wait_and_neither_an_outage_nor_completion_does(jammed):
         assert await ready_after(other, False) == 0
         assert await ready_after(one, True, 31) == 1
         assert await ready_after(other, True) == 2
+
+
+@pytest.mark.parametrize(("other_replicas", "ready"), [(1, 1), (0, 2)])
+async def test_counts_do_not_wait_while_another_set_of_the_owner_has_pods(jammed, other_replicas, ready):
+    async with cluster(1) as world:
+        uid = (await world.objects.get(SERVICE, "default", "web")).metadata.uid
+        for made in (replica_set("web", 2), replica_set("other", other_replicas)):
+            made.metadata.ownerReferences.add(
+                apiVersion="v1", kind="Service", name="web", uid=uid, controller=True
+            )
+            await world.objects.create(made)
+        await asyncio.sleep(5)
+        change(world.group.context.bursts, 1000)
+        name = world.active(app="web")[0].metadata.name
+        await world.objects.mutate(
+            POD, "default", name, lambda pod: set_ready(pod, False, 0), subresource="status"
+        )
+        await asyncio.sleep(2)
+        assert world.informers.of(REPLICA_SET).get("default", "web").status.readyReplicas == ready

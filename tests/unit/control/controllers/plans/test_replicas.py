@@ -103,7 +103,7 @@ def test_requeues_when_the_next_pod_becomes_available() -> None:
     pods = [pod("a", ready_at=100), pod("b", ready_at=95), pod("c", ready_at=None)]
     plan = plans.plan(ReplicasObserved(owner(min_ready=10), pods), 106 * S)
     assert plan.requeue_at_ns == 110 * S
-    status = plans.status(owner(min_ready=10), plan.counts, len(plan.terminating), None, 106 * S)
+    status = status_of(owner(min_ready=10), plan.active, plan.terminating, None, 106 * S)
     assert (status.readyReplicas, status.availableReplicas) == (2, 1)
 
 

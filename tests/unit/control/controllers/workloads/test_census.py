@@ -13,7 +13,9 @@ from tests.unit.control.controllers.plans.test_replicas import S, owner, pod
 
 def outcome(observed):
     plan = replicas.plan(replace(observed, pods=sorted(observed.pods, key=str)), 105 * S)
-    return replace(plan, actions=replace(plan.actions, claim=replace(plan.actions.claim, owned=())))
+    return replace(
+        plan, active=(), actions=replace(plan.actions, claim=replace(plan.actions.claim, owned=()))
+    )
 
 
 def test_counts_give_the_same_plan_wherever_they_are_used():
