@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import re
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,7 @@ from typing import Any
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, RuntimeLost, SandboxSpec, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
-from tests.waiting import until
+from tests.waiting import until, until_blocking
 
 PATH = {"PATH": os.environ["PATH"]}
 SLEEP = ["sleep", "1000"]
@@ -60,12 +61,27 @@ def helpers(spawner: int) -> list[int]:
 
 
 def open_files(pid: int | str = "self") -> Counter[str]:
-    """The open files of a process, without sockets: that of the preforked process comes and goes."""
-    found = []
-    for link in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):
-            found.append(os.readlink(link))
-    return Counter(name for name in found if not name.startswith(("socket:", "/proc/")))
+    """The open files of a process, without sockets: that of the preforked process comes and goes.
+
+    Another process is looked at while it sleeps. At work, a spawner has files open for a moment, such as its own
+    namespaces while it makes those of a pod.
+    """
+
+    def look() -> list[str] | None:
+        asleep, found = _sleep_of(pid), []
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                found.append(os.readlink(link))
+        return found if pid == "self" or (asleep and asleep == _sleep_of(pid)) else None
+
+    names = until_blocking(look, what=f"process {pid} to sleep")
+    return Counter(name for name in names if not name.startswith(("socket:", "/proc/")))
+
+
+def _sleep_of(pid: int | str) -> str:
+    """What tells one sleep of a process from the next: its counts of context switches. "" if it is awake."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return " ".join(re.findall(r"ctxt_switches:\s*(\d+)", status)) if "State:\tS" in status else ""
 
 
 class Machine:
