@@ -34,8 +34,8 @@ START_SECONDS = 0.05
 _ORPHAN_GRACE_NS = NS
 
 
-async def _doubted(link: Any) -> None:
-    await link.doubted()
+async def _doubted(connection: Any) -> None:
+    await connection.doubted()
 
 
 class Node:

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from orchestra.aio.rpc.contract import EOF, Call, CallError, Code, Context, Metadata, Origin
+from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import REACH_SECONDS, Forwarding
@@ -25,10 +26,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# The timeout of HTTP/2 keep-alive.
+# The timeout of HTTP/2 keep-alive in a small cluster.
 SILENCE_SECONDS = 3.0
-# When an agent doubts a silent connection, at the latest.
-DOUBT_SECONDS = 1.8
+# The part of that timeout after which an agent doubts a silent connection, at the latest.
+_DOUBT_SHARE = 0.6
 _LOOK_SECONDS = 0.05
 
 
@@ -112,38 +113,62 @@ class _Context:
         return self._metadata or ()
 
 
+class Connection:
+    """An agent's stub and its channel. In a large cluster one session after another uses it."""
+
+    def __init__(self, network: "Wire", node: str, agent: Process, master: "Master") -> None:
+        assert master.process is not None and master.agents is not None
+        self.node, self.agent, self.master = node, agent, master.name
+        self.server, self.gate = master.process, master.agents
+        self.is_broken = False
+        self.keep_alive(SESSION_KEEPALIVE)
+        self._network, self._channel = network, self
+        self.link = network.open(self)
+
+    @property
+    def is_connected(self) -> bool:
+        return not self.is_broken and self.server.alive
+
+    def keep_alive(self, keepalive: Keepalive) -> None:
+        self.silence_seconds = (keepalive.interval_ms + keepalive.timeout_ms) / 1000
+
+    def Session(self, metadata: Any = None) -> "Link":
+        if self.link.has_begun:
+            self.link = self._network.open(self)
+            if (self.node, self.master) in self._network.cuts:
+                self.link.silence()
+        return self.link.begin(metadata)
+
+    async def doubted(self) -> None:
+        await self.link.doubt.wait()
+
+
 class Link:
     """The two streams of a session, and its call in the master."""
 
-    def __init__(self, network: "Wire", node: str, agent: Process, master: "Master") -> None:
-        assert master.process is not None
-        self.node = node
-        self.master = master.name
-        self.agent = agent
-        self.server = master.process
+    def __init__(self, network: "Wire", connection: Connection) -> None:
+        node = self.node = connection.node
+        self.master, self.agent, self.server = connection.master, connection.agent, connection.server
+        self.connection = connection
         self.metadata: Any = None
         # Whether the caller is a master that relays.
         self.is_encoded = False
         # Since when one end is paused.
         self.frozen_at: float | None = None
-        self.over = self._is_hung_up = False
+        self.over = self.has_begun = self._is_hung_up = False
         self._network = network
         delay = network.delay_seconds
         self.up: Pipe[bytes] = Pipe(self.server, network.timeline, lambda: delay(node))
-        self.down: Pipe[bytes] = Pipe(agent, network.timeline, lambda: delay(node))
-        self._gate = master.agents
+        self.down: Pipe[bytes] = Pipe(self.agent, network.timeline, lambda: delay(node))
         self._serving: asyncio.Task[None] | None = None
-        self._doubt = asyncio.Event()
+        self.doubt = asyncio.Event()
 
     # For the agent's Session, as on a gRPC stream.
 
-    def Session(self, metadata: Any = None) -> "Link":
-        self.metadata = metadata
+    def begin(self, metadata: Any) -> "Link":
+        self.metadata, self.has_begun = metadata, True
         self._soon(self.server, self._begin)
         return self
-
-    async def doubted(self) -> None:
-        await self._doubt.wait()
 
     async def write(self, message: wire.AgentMessage | bytes) -> None:
         if self.down.ended is not None:
@@ -182,7 +207,8 @@ class Link:
             self._network.forget(self)
 
     def reset(self) -> None:
-        """The stream ends at the agent."""
+        """The stream ends at the agent, with its connection."""
+        self.connection.is_broken = True
         self._soon(self.agent, self.down.end, Broken("connection reset"))
 
     def _soon(self, process: Process, callback: Callable[..., None], *args: Any) -> None:
@@ -198,19 +224,20 @@ class Link:
         """Drops everything silently, until keep-alive fails. way: "up", "down" or "both"."""
         self.up.silent |= way != "down"
         self.down.silent |= way != "up"
-        self.agent.loop.call_at_moment(self._network.timeline.now + DOUBT_SECONDS, self._doubt.set)
-        moment = self._network.timeline.now + SILENCE_SECONDS
+        now, seconds = self._network.timeline.now, self.connection.silence_seconds
+        self.agent.loop.call_at_moment(now + seconds * _DOUBT_SHARE, self.doubt.set)
+        moment = now + seconds
         self.agent.loop.call_at_moment(moment, self._found_silent)
         self.server.loop.call_at_moment(moment, self._end_call)
 
     def _found_silent(self) -> None:
-        self.down.silent = False
+        self.down.silent, self.connection.is_broken = False, True
         self.down.end(Broken("keep-alive had no answer"))
 
     def _begin(self) -> None:
         """The call arrives at the master."""
-        assert self._gate is not None
-        self._serving = self.server.loop.create_task(self._serve(self._gate), name=f"call/{self.node}")
+        serve = self._serve(self.connection.gate)
+        self._serving = self.server.loop.create_task(serve, name=f"call/{self.node}")
         if self._is_hung_up:
             self.server.loop.call_soon(self._serving.cancel)
 
@@ -259,6 +286,11 @@ class Wire:
         """The delay of a message."""
         return (0.1 + self._rng.random() ** 3 * 5.0) * self.slow.get(node, 1.0) / 1000
 
+    def open(self, connection: Connection) -> Link:
+        """A new link on a connection."""
+        self._links[link := Link(self, connection)] = None
+        return link
+
     def forget(self, link: Link) -> None:
         """The call of a link has ended."""
         self._links.pop(link, None)
@@ -269,7 +301,7 @@ class Wire:
 
     @contextlib.asynccontextmanager
     async def dial(self, node: str, agent: Process, address: str) -> AsyncIterator[Any]:
-        """A stream from a node to a master. Raises: OSError."""
+        """A connection from a node to a master. Raises: OSError."""
         await asyncio.sleep(self.delay_seconds(node))
         master = self.masters[address]
         # A paused master answers when it resumes.
@@ -281,12 +313,11 @@ class Wire:
             raise OSError("no route to the master")
         if master.agents is None:
             raise ConnectionRefusedError("no master listens")
-        link = Link(self, node, agent, master)
-        self._links[link] = None
+        connection = Connection(self, node, agent, master)
         try:
-            yield link
+            yield connection
         finally:
-            link.cancel()
+            connection.link.cancel()
 
     def cut(self, node: str, master: str, way: str = "both") -> None:
         """Cuts a node from a master silently. No connection is made over a link that carries one way."""
@@ -328,7 +359,7 @@ class Wire:
                 link.frozen_at = None
             elif link.frozen_at is None:
                 link.frozen_at = now
-            elif now - link.frozen_at >= SILENCE_SECONDS and not link.over:
+            elif now - link.frozen_at >= link.connection.silence_seconds and not link.over:
                 link.over = True
                 link.cut()
 
@@ -358,8 +389,8 @@ class WireForwarding(Forwarding):
         leader = self._leader()
         assert leader is not None
         try:
-            async with self._network.dial(self._name, self._process, leader.address) as link:
-                link.is_encoded = True
-                yield link.Session(((FORWARDED_BY, self._name), *metadata))
+            async with self._network.dial(self._name, self._process, leader.address) as connection:
+                connection.link.is_encoded = True
+                yield connection.Session(((FORWARDED_BY, self._name), *metadata))
         except (CallError, OSError) as error:
             raise Unavailable(f"the leading master cannot be reached: {error}") from None
