@@ -58,8 +58,7 @@ class NodeLease:
                 self._enforced_ns = registration.lease_until_ns
                 registration.notify()
                 continue
-            # The last third of the lease is for stopping gracefully.
-            left_s = (self._enforced_ns - registration.lease_ns // 3 - registration.now()) / NS_PER_SECOND
+            left_s = (registration.stop_at_ns(self._enforced_ns) - registration.now()) / NS_PER_SECOND
             pods = [worker for worker in self._registry if worker.leased]
             if pods and not registration.lease_wanted:
                 self._session.request_lease()

@@ -325,7 +325,7 @@ METRICS_LISTEN = Flag(
 NODE_LEASE = Flag(
     "node-lease",
     "How long a node may be without a master before it stops the pods that must not run twice. They are "
-    "replaced only after that.",
+    "replaced only after that. A cluster of more than 1,000 nodes adds up to 90 seconds.",
     shape="duration",
     default=30.0,
 )

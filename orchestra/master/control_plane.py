@@ -151,6 +151,7 @@ class ControlPlane:
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retrying(self.objects.newest_revision, "what the newest revision is")
+        await self._retrying(self.hub.lease_extension.load, "how long the leases of nodes are")
         for informer in self.informers:
             if informer.kind.is_built_in:
                 await informer.catch_up(revision)

@@ -74,10 +74,14 @@ class Registration:
         """Whether a master said within the last minute that another agent has this name."""
         return self.taken and self.now() - self._refused_ns < _CONTESTED_NS
 
-    def acknowledged(self, sent_ns: int) -> None:
+    def acknowledged(self, sent_ns: int, extension_ms: int = 0) -> None:
         """A master has acknowledged the heartbeat sent at `sent_ns`, which renews the lease."""
-        self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns)
+        self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()
+
+    def stop_at_ns(self, until_ns: int) -> int:
+        """When pods are told to stop, if their lease ends at `until_ns`. That leaves them a third of one."""
+        return until_ns - self.lease_ns // 3
 
     def heartbeat_interval_s(self, default_s: float) -> float:
         """How often to send a heartbeat: more often while a lease is needed."""

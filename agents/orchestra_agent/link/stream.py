@@ -171,7 +171,7 @@ class Stream:
                 case "welcome":
                     self._welcomed_again(message.welcome)
                 case "heard":
-                    link.registration.acknowledged(int(message.heard.asked_ns))
+                    link.registration.acknowledged(message.heard.asked_ns, message.heard.extension_ms)
                 case "receipt":
                     link.outbox.take_receipt(message.receipt)
                 case "drained":

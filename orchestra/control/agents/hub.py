@@ -19,6 +19,7 @@ from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.feed import Feed
 from orchestra.control.agents.image_peers import ImagePeers
 from orchestra.control.agents.inbox import Inbox, restart_seconds
+from orchestra.control.agents.lease_extension import LeaseExtension
 from orchestra.control.agents.leases import Leases
 from orchestra.control.agents.line import Line, Seat
 from orchestra.control.agents.load_feed import LoadFeed
@@ -116,7 +117,8 @@ class AgentHub:
         self.resources = ResourceFeed(informers, self._sessions, space or Space())
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
-        self._leases = Leases(objects.check_guards, lambda: self._welcomes.pace().is_large)
+        self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
+        self._leases = Leases(objects.check_guards, self._welcomes.pace, self.lease_extension.grant)
         self._receipts = Receipts(self._feed.pods, self._is_unsettled)
         self._inbox = Inbox(
             clock=objects.clock, liveness=liveness, vouching=self._vouching, welcomes=self._welcomes,

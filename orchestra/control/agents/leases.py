@@ -8,6 +8,7 @@ from orchestra.aio.slices import sliced
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.outbox import Outbox
+from orchestra.control.agents.pace import Pace
 from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
@@ -19,12 +20,18 @@ GATHER_SECONDS: Final = 0.1
 class Leases:
     """One confirmation serves all heartbeats that came before it began. Bound: one for each session.
 
-    confirm: raises an ApiError unless this master leads.
+    confirm: raises an ApiError unless this master leads. extend: see LeaseExtension.grant.
     """
 
-    def __init__(self, confirm: Callable[[], Awaitable[None]], is_large: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        confirm: Callable[[], Awaitable[None]],
+        pace: Callable[[], Pace],
+        extend: Callable[[int], Awaitable[int]],
+    ) -> None:
         self._confirm = confirm
-        self._is_large = is_large
+        self._pace = pace
+        self._extend = extend
         self._asked: dict[Outbox, int] = {}
         self._task: asyncio.Task[None] | None = None
 
@@ -48,7 +55,9 @@ class Leases:
             except ApiError as error:
                 log.info("cannot renew the leases of agents", agents=len(asked), why=error)
             else:
+                extension_ms = await self._extend(self._pace().lease_extension_ms)
                 async for outbox, asked_ns in sliced(asked.items()):
-                    outbox.send(agent.MasterMessage(heard=agent.Heard(asked_ns=asked_ns)))
-            if self._is_large():
+                    heard = agent.Heard(asked_ns=asked_ns, extension_ms=extension_ms)
+                    outbox.send(agent.MasterMessage(heard=heard))
+            if self._pace().is_large:
                 await asyncio.sleep(GATHER_SECONDS)

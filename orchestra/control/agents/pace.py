@@ -23,6 +23,8 @@ class Pace:
     heartbeat_ms: int
     keepalive: Keepalive
     is_large: bool = True
+    # What is added to a node's lease, for the time that all agents need to reach a new leader.
+    lease_extension_ms: int = 0
 
     @property
     def slack_ms(self) -> int:
@@ -38,11 +40,12 @@ class Pace:
         )
 
 
+LEASE_EXTENSION_MS_MAX: Final = 90_000
 SMALL: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
 # Each pace of a large cluster, after the multiple of LARGE_NODES above which it holds.
 _STEPS: Final = (
-    (25, Pace(20_000, PATIENT_KEEPALIVE)),
-    (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True))),
+    (25, Pace(20_000, PATIENT_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
+    (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
     # Even this one has some slack, which gives agents the patience to wait behind each other's handshakes.
     (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),

@@ -6,7 +6,7 @@ from typing import Protocol, TypeVar
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
-from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.bursts import PodBursts
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.pod_loads import PodLoads
@@ -92,6 +92,11 @@ class ControllerContext:
         object.__setattr__(self, "selections", PodSelections(self.informers.of(POD)))
         object.__setattr__(self, "bursts", PodBursts(self.clock))
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
+
+    @property
+    def lease_ns(self) -> int:
+        """The longest lease that a node may hold."""
+        return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
     @property
     def is_waiting(self) -> bool:

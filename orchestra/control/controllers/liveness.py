@@ -50,11 +50,12 @@ class Liveness:
     arrived_ns: when an agent last connected for the first time.
     after_planned_stop: all masters had stopped in good order before this one began to lead.
     slack_ns: how much later than in a small cluster an agent notices that its master is gone.
+    lease_extension_ns: by how much the lease of a node may be longer than the masters' setting.
     """
 
     def __init__(self) -> None:
         self.opened_ns: int | None = 0
-        self.arrived_ns = self.slack_ns = 0
+        self.arrived_ns = self.slack_ns = self.lease_extension_ns = 0
         self.after_planned_stop = False
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []

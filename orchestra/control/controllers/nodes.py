@@ -32,6 +32,7 @@ class NodesReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
+        self._context = context
         self._objects = context.objects
         self._liveness = context.liveness
         self._recorder = context.recorder("node-controller")
@@ -145,7 +146,7 @@ class NodesReconciler:
             pods=self._pods.by_index(BY_NODE, key) if nodes.needs_pods(node, state) else (),
             eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
-            lease_ns=self._settings.node_lease_ms * NS_PER_MS,
+            lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
             evict_not_before_ns=not_before_ns,

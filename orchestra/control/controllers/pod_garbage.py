@@ -5,7 +5,7 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,
@@ -44,7 +44,7 @@ class PodGarbageCollector:
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("pod-garbage-collector")
-        self._safe_after_ns = safe_after_ns(context.settings.node_lease_ms * NS_PER_MS)
+        self._context = context
         # When each leased pod without a Node has certainly stopped, by uid; monotonic.
         self._safe_at_ns: dict[str, int] = {}
         self._finished = FinishedPods()
@@ -109,7 +109,8 @@ class PodGarbageCollector:
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
-            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, now_ns + self._safe_after_ns)
+            over_ns = now_ns + safe_after_ns(self._context.lease_ns)
+            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, over_ns)
             if now_ns < safe_ns:
                 return until(safe_ns, now_ns)
             await self._remove(pod, reason)

@@ -7,7 +7,7 @@ from functools import cache, partial
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.plans.copies.model import Company, Seen, Trouble
 from orchestra.control.controllers.plans.pods import is_finished
@@ -97,7 +97,7 @@ class VolumeSights:
             {} if found is None else found.parameters,
             now_ns=clock.monotonic_ns(),
             time=clock.wall_ns() // NS_PER_SECOND,
-            lease_ns=self._context.settings.node_lease_ms * NS_PER_MS,
+            lease_ns=self._context.lease_ns,
             troubles=memory.troubles,
             copied_ns=memory.copied_ns,
             is_busy=self.replicating >= REPLICAS_AT_ONCE,

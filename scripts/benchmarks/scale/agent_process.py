@@ -19,10 +19,14 @@ import uvloop
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.descriptors import raise_open_files_limit
+from orchestra_agent.link.registration import Registration
 from orchestra_agent.simulated import SimulatedAgent, address_of, run_agents
 
 # Hundreds of handshakes in one turn would make all agents of this process miss their pings, as no real ones do.
 _HANDSHAKES_AT_ONCE = 32
+# One agent in so many keeps a lease.
+_LEASE_EVERY = 10
+_LEASE_LOOK_SECONDS = 0.5
 
 
 class Counts(NamedTuple):
@@ -35,9 +39,29 @@ class Counts(NamedTuple):
     running: int
     started: int
     ended: int
+    # How often the lease of an agent has run so low that it would have stopped its at-most-one pods.
+    leases_lost: int
 
 
-def _counts(agents: Sequence[SimulatedAgent], since_ns: int) -> Counts:
+class _Leases:
+    """Has some agents keep a lease, as those with a pod of a StatefulSet do, and counts the lost ones."""
+
+    def __init__(self, agents: Sequence[SimulatedAgent]) -> None:
+        self._sessions = [each.session for each in agents[::_LEASE_EVERY]]
+        self.lost = 0
+
+    async def run(self) -> None:
+        for session in self._sessions:
+            session.request_lease()
+        registrations = [each.registration for each in self._sessions]
+        before: set[Registration] = set()
+        while True:
+            held = {each for each in registrations if each.now() < each.stop_at_ns(each.lease_until_ns)}
+            self.lost, before = self.lost + len(before - held), held
+            await asyncio.sleep(_LEASE_LOOK_SECONDS)
+
+
+def _counts(agents: Sequence[SimulatedAgent], leases: _Leases, since_ns: int) -> Counts:
     return Counts(
         sum(each.session.connected and each.synced_ns > since_ns for each in agents),
         sum(bool(each.pods.cidr) for each in agents),
@@ -45,10 +69,11 @@ def _counts(agents: Sequence[SimulatedAgent], since_ns: int) -> Counts:
         sum(len(each.pods.running) for each in agents),
         sum(each.pods.started for each in agents),
         sum(each.pods.started - len(each.pods.running) for each in agents),
+        leases.lost,
     )
 
 
-async def _answer(agents: Sequence[SimulatedAgent], file: Path) -> None:
+async def _answer(agents: Sequence[SimulatedAgent], leases: _Leases, file: Path) -> None:
     lines = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async for line in lines:
@@ -57,7 +82,7 @@ async def _answer(agents: Sequence[SimulatedAgent], file: Path) -> None:
                 for agent in agents:
                     pickle.dump((agent.tls, agent.pods), saved)
                     await asyncio.sleep(0)
-        print(json.dumps(_counts(agents, 0 if is_save else int(line))), flush=True)
+        print(json.dumps(_counts(agents, leases, 0 if is_save else int(line))), flush=True)
 
 
 async def _main(masters: str, numbers: range, file: Path) -> None:
@@ -70,7 +95,8 @@ async def _main(masters: str, numbers: range, file: Path) -> None:
         name, address = f"sim-{number}", address_of(number)
         agents.append(SimulatedAgent(name, address, masters, pods=pods, handshakes=handshakes))
         agents[-1].tls = tls
-    await first_of(run_agents(agents, masters.partition(",")[0]), _answer(agents, file))
+    leases = _Leases(agents)
+    await first_of(run_agents(agents, masters.partition(",")[0]), leases.run(), _answer(agents, leases, file))
 
 
 if __name__ == "__main__":

@@ -141,6 +141,7 @@ async def change_leader(
                 report(Figure("connections_opened", after.connections - before.connections, "connections"))
                 replaced = max(after.started - before.started, after.ended - before.ended)
                 report(Figure("pods_replaced", replaced, "pods"))
+                report(Figure("leases_lost", after.leases_lost - before.leases_lost, "nodes"))
                 report(Figure("elections", await _term(cluster) - term, "terms"))
     report(Figure("nodes_not_ready", len(await _readiness(cluster.api) - readiness), "nodes"))
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestra.control.agents.pace import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from tests.simulation.cluster import builders
@@ -12,6 +13,8 @@ from tests.simulation.cluster.world import World, simulate
 LEASE_MS = 6_000
 ROUNDS = 12
 SETTINGS = ControllerSettings(node_lease_ms=LEASE_MS)
+# Any cluster has the pace of the largest, with its longer leases.
+LARGE = ControllerSettings(node_lease_ms=LEASE_MS, large_nodes=0)
 
 
 def running(world: World) -> list[str]:
@@ -24,8 +27,8 @@ def running(world: World) -> list[str]:
     ]
 
 
-async def singles(world: World, *, fenced: bool) -> None:
-    """The node of the only replica is cut off, or loses its agent or power, while masters are killed."""
+async def start_single(world: World, *, fenced: bool = True) -> None:
+    """Starts a Deployment with one replica, and fails the run whenever two of its pods run."""
     made = builders.deployment("single", 1)
     made.spec.strategy.type = "Recreate"
     if fenced:
@@ -40,6 +43,11 @@ async def singles(world: World, *, fenced: bool) -> None:
     world.invariants.tick = tick  # type: ignore[method-assign]
     await world.user.create(made)
     await world.until(wants(lambda: ready(world, "single") == 1, "the one pod"), 20.0)
+
+
+async def singles(world: World, *, fenced: bool) -> None:
+    """The node of the only replica is cut off, or loses its agent or power, while masters are killed."""
+    await start_single(world, fenced=fenced)
     chance = world.chance("fencing")
     for _ in range(ROUNDS):
         (pod,) = pods(world, "single") or [None]
@@ -82,10 +90,7 @@ def test_an_unfenced_pod_may_run_twice() -> None:
 
 def test_a_fenced_pod_is_replaced_as_soon_as_it_is_safe() -> None:
     async def story(world: World) -> None:
-        made = builders.deployment("single", 1)
-        made.spec.template.metadata.annotations[AT_MOST_ONE] = "true"
-        await world.user.create(made)
-        await world.until(wants(lambda: ready(world, "single") == 1, "the one pod"), 20.0)
+        await start_single(world)
         (pod,) = pods(world, "single")
         await world.nodes[pod.spec.nodeName].lose_power(silently=False)
         began = world.now()
@@ -96,3 +101,34 @@ def test_a_fenced_pod_is_replaced_as_soon_as_it_is_safe() -> None:
         await world.converge()
 
     simulate(1, story, settings=SETTINGS)
+
+
+def test_a_fenced_pod_of_a_large_cluster_outlasts_a_minute_without_a_leader() -> None:
+    async def story(world: World) -> None:
+        await start_single(world)
+        before = running(world)
+        await world.end_master(kill=True)
+        await world.sleep(60.0)
+        await world.start_master()
+        await world.converge()
+        assert running(world) == before
+
+    simulate(1, story, settings=LARGE)
+
+
+@pytest.mark.parametrize("masters", [1, 3])
+def test_a_new_leader_waits_for_the_longer_lease_that_another_has_granted(masters: int) -> None:
+    async def story(world: World) -> None:
+        await start_single(world)
+        (pod,) = pods(world, "single")
+        before = running(world)
+        world.network.partition(pod.spec.nodeName)
+        await world.end_master(kill=True)
+        await world.start_master()
+        await world.sleep(LEASE_EXTENSION_MS_MAX / 1000)
+        assert running(world) == before
+        await world.until(wants(lambda: running(world) not in (before, []), "its replacement"), 60.0)
+        world.network.join(pod.spec.nodeName)
+        await world.converge()
+
+    simulate(1, story, masters=masters, skewed=True, settings=LARGE)

@@ -69,7 +69,10 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
         confirmations.append(asyncio.get_running_loop().create_future())
         await confirmations[-1]
 
-    leases, early, late = Leases(confirm, bool), [_Heard(), _Heard()], _Heard()
+    async def extend(wanted_ms: int) -> int:
+        return wanted_ms
+
+    leases, early, late = Leases(confirm, lambda: SMALL, extend), [_Heard(), _Heard()], _Heard()
     for each in early:
         leases.renew(each, 1)
     await asyncio.sleep(1)
