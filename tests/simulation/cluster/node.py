@@ -270,6 +270,8 @@ class Node:
         for order in orders.orders:
             if order.object.WhichOneof("object") == "pod":
                 self._pod_order(order.object.pod, order.removed)
+            elif order.object.keeps_pods and self._picture is not None:
+                self._picture.update(self.pods)
             else:
                 routes = True
         if orders.synced and self._picture is not None:

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from orchestra.control.controllers.settings import ControllerSettings
 from tests.simulation.cluster.custom_kinds import KindsWorkload, release_all, unserved
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.workload import Workload
@@ -14,9 +15,10 @@ ACTS_AT_ONCE = 3
 
 
 def made(seed: int) -> World:
-    """A world whose size depends on the seed."""
+    """A world whose size depends on the seed. In every third one, all masters hold agents' connections."""
     number = (3, 3, 5, 3, 1)[seed // 10 % 5]
-    return World(seed, masters=number, skewed=True)
+    settings = ControllerSettings(large_nodes=2) if seed // 10 % 3 == 0 else None
+    return World(seed, masters=number, skewed=True, settings=settings)
 
 
 async def turbulence(world: World, seconds: float = TURBULENT_SECONDS, idle: float = IDLE_SECONDS) -> None:

@@ -117,7 +117,8 @@ class Connection:
     """An agent's stub and its channel. In a large cluster one session after another uses it."""
 
     def __init__(self, network: "Wire", node: str, agent: Process, master: "Master") -> None:
-        assert master.process is not None and master.agents is not None
+        assert master.process is not None
+        assert master.agents is not None
         self.node, self.agent, self.master = node, agent, master.name
         self.server, self.gate = master.process, master.agents
         self.is_broken = False
