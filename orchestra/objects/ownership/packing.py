@@ -18,10 +18,10 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.base.memo import Memo
 from orchestra.base.varint import varint
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership.entries import Entries, Entry, Owner, from_messages, in_order, to_message
-from orchestra.objects.ownership.memo import Memo
 from orchestra.objects.ownership.vocabulary import WORDS
 from orchestra.pb import meta
 

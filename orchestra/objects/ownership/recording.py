@@ -4,10 +4,10 @@ from typing import Any, Final
 from weakref import ref
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.memo import Memo
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership import applies, packing, scales
 from orchestra.objects.ownership.entries import Entries, from_messages
-from orchestra.objects.ownership.memo import Memo
 from orchestra.objects.ownership.scopes import UNOWNED, Scope
 from orchestra.objects.ownership.updates import updated
 from orchestra.pb import meta

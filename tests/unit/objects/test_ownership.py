@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.base.memo import Memo
 from orchestra.objects.ownership import packing, sets
 from orchestra.objects.ownership.entries import APPLY, UPDATE, Entries, Entry, Owner, from_messages
-from orchestra.objects.ownership.memo import Memo
 from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.vocabulary import WORDS
 from orchestra.pb import meta
