@@ -22,7 +22,8 @@ from scripts.benchmarks.scale.progress import say
 _POD_SECONDS = 0.2
 # No call begins while those of so many seconds are under way. More would only keep a slow server from recovering.
 _BACKLOG_SECONDS = 4.0
-_WARM_UP_ROUNDS = 6
+# Each of three masters gets each of the five kinds of lists.
+_WARM_UP_ROUNDS = 15
 
 
 class Latencies:
@@ -70,13 +71,15 @@ class Latencies:
         call, path = list(lists.items())[number % len(lists)]
         await self._time(call, "GET", path)
 
-    async def warm_up(self) -> None:
-        """Makes the first calls, for which servers load code, and does not count them."""
+    async def warm_up(self) -> Figure:
+        """Makes the first calls, for which servers load code and build an index. Returns the slowest."""
         for number in range(_WARM_UP_ROUNDS):
             await self._pod(number)
             await self._list(number)
+        slowest, call = max((max(taken), call) for call, taken in self._taken.items())
         self._taken.clear()
         self._failed.clear()
+        return Figure("api_slowest_first_call_ms", slowest, "ms", notes={"call": call})
 
     @contextlib.asynccontextmanager
     async def measuring(self, lists_per_s: float) -> AsyncIterator[None]:

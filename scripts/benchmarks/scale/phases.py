@@ -167,13 +167,13 @@ class Phases:
     async def api(self) -> None:
         """Times calls."""
         latencies = Latencies(self._cluster.api, self._applications, self._nodes)
-        await latencies.warm_up()
+        first = await latencies.warm_up()
         # The masters may still be busy with the phase before.
         await count_up("seconds have passed with all masters at rest", self._cluster.meter.rests, 1)
         async with self._metered("api"):
             async with latencies.measuring(_FULL_LISTS_PER_S):
                 await asyncio.sleep(self._seconds)
-            for figure in latencies.figures():
+            for figure in (first, *latencies.figures()):
                 self._report(figure)
 
     async def handover(self) -> None:
