@@ -31,8 +31,9 @@ SILENCE_SECONDS: Final = 60
 
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_PIECES: Final = 128
-# The first pieces of a body are made without a pause, so that a short one never waits.
-_UNPAUSED_PIECES: Final = 8
+# So much of a body is made without a pause, so that a short one never waits.
+_STEP_PIECES: Final = 10
+_STEP_BYTES: Final = 64 << 10
 _WARNING_CHARS_MAX: Final = 1024
 _WARNINGS_CHARS_MAX: Final = 16 << 10
 
@@ -250,15 +251,15 @@ class Call:
 
 
 async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
-    """Joins pieces to chunks, and gives way between two pieces. The last chunk may be empty."""
+    """Joins pieces to chunks, and gives way after every few. The last chunk may be empty."""
     taken: list[bytes] = []
     size = 0
-    for number, piece in enumerate(pieces):
-        taken.append(piece)
-        if (size := size + len(piece)) >= _CHUNK_BYTES:
+    for number, step in enumerate(formats.in_chunks(pieces, _STEP_BYTES, _STEP_PIECES)):
+        taken.append(step)
+        if (size := size + len(step)) >= _CHUNK_BYTES:
             yield b"".join(taken)
             taken, size = [], 0
-        if number >= _UNPAUSED_PIECES:
+        if number:
             await give_way(for_answer=True)
     yield b"".join(taken)
 

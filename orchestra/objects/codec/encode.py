@@ -3,7 +3,7 @@
 from base64 import b64encode
 from collections.abc import Callable
 from functools import cache
-from json import loads
+from json import JSONEncoder, loads
 from math import isfinite
 from typing import Any, Literal, TypeAlias
 
@@ -22,6 +22,8 @@ _Convert: TypeAlias = Callable[[Any], Any] | None
 _Form: TypeAlias = Literal["set", "required", "served"]
 # The one field whose items Kubernetes writes with their apiVersion and kind.
 TYPED_FIELD = "volumeClaimTemplates"
+# Writes a JSON value as the API sends it.
+compact = JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 
 class _Plan:

@@ -4,11 +4,12 @@ Pods share most of their parts. So each field remembers the text of the encoded 
 each message type remembers where the fields begin in a message of a given length. A message then takes one
 call to cut it and one look-up for each field. Both memories are guesses that are checked: a field refuses
 bytes that are not wholly its own, and whatever is unusual goes to the plain encoder.
+
+An object's metadata, spec and status are seldom seen twice. Those of a form that recurs get a stencil.
 """
 
 from collections.abc import Callable
 from functools import cache
-from json import JSONEncoder
 from json.encoder import encode_basestring
 from operator import getitem
 from struct import Struct
@@ -17,20 +18,23 @@ from typing import Any, TypeAlias
 from google.protobuf.message import DecodeError, Message
 
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.codec.encode import TYPED_FIELD, served_converter, served_json, served_zero
+from orchestra.objects.codec.encode import TYPED_FIELD, compact, served_converter, served_json, served_zero
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
+from orchestra.objects.codec.stencils import Stencil, stencil_of
 from orchestra.pb import meta
 
 # When more than this is remembered, all is forgotten. What is common comes back with the next object.
-MEMORY_BYTES_MAX = 1 << 20
+MEMORY_BYTES_MAX = 4 << 20
 # Longer encoded values are not remembered.
 VALUE_BYTES_MAX = 8 << 10
 # What an entry costs beside its key and text: their headers, and a place in a dict.
 _ENTRY_BYTES = 150
 # This annotation may hold the values of a Secret, also where only the Secret's metadata is sent.
 _LAST_APPLIED = b"kubectl.kubernetes.io/last-applied-configuration"
-
-_dumps = JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+# A stencil costs as much as several messages. So the first one for a length is made after so many messages
+# have fitted none, and each further one after twice as many.
+STENCIL_AFTER = 8
+_STENCILS_MAX = 8
 
 
 def json_of(message_type: type[Message], encoded: bytes) -> bytes:
@@ -43,11 +47,11 @@ def json_of(message_type: type[Message], encoded: bytes) -> bytes:
         return _custom_json(message_type, encoded)
     writer = _writer_for(schema)
     try:
-        text = "" if writer is None else f"{{{writer.members(encoded)[1:]}}}"
+        text = "" if writer is None else f"{{{writer.whole(encoded)[1:]}}}"
     except (_Unusual, UnicodeDecodeError, RecursionError):
         text = ""
     # Raw JSON may hold half of a surrogate pair, which this writes as JSON's escape for it.
-    return (text or _dumps(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
+    return (text or compact(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
 
 
 def _custom_json(message_type: Any, encoded: bytes) -> bytes:
@@ -104,7 +108,8 @@ class _Texts(dict[bytes, str]):
         self._omits_zero = field.plain and not field.written
         self._write: Callable[[bytes], str] = self._any
         if field.schema is not None and not field.mapping and field.name != TYPED_FIELD:
-            self._write = self._messages if field.many else self._message
+            is_part = "metadata" in holder.by_name and not field.inline
+            self._write = self._messages if field.many else self._part if is_part else self._message
         elif field.shape is Shape.STRING and not field.many and not field.mapping:
             self._write = self._string
 
@@ -135,6 +140,9 @@ class _Texts(dict[bytes, str]):
         members = _writer_of(self._field.schema).members(self._value(data))
         return members if self._field.inline else f"{self._head}{{{members[1:]}}}"
 
+    def _part(self, data: bytes) -> str:
+        return f"{self._head}{{{_writer_of(self._field.schema).stenciled(self._value(data))[1:]}}}"
+
     def _messages(self, data: bytes) -> str:
         members, tag, items, at = _writer_of(self._field.schema).members, self._tag, [], 0
         while at < len(data):
@@ -155,19 +163,29 @@ class _Texts(dict[bytes, str]):
         if self._omits_zero and not value:
             return ""
         value = served_converter(field)(value)
-        return self._head + _dumps(value) if value is not None or field.written else ""
+        return self._head + compact(value) if value is not None or field.written else ""
 
 
 # What cuts a message into its fields, their texts, and the text of the unset fields that JSON has.
 _Layout: TypeAlias = tuple[Callable[[bytes], tuple[bytes, ...]], tuple[_Texts, ...], str]
 
 
+class _Stencils(list[Stencil]):
+    """The stencils for one length, and how many messages have fitted none."""
+
+    unfit = 0
+
+
 class _Writer:
     """Writes the messages of one type."""
 
-    __slots__ = ("_layouts", "_texts", "_unset")
+    __slots__ = ("_layouts", "_schema", "_stencils", "_texts", "_unset", "whole")
 
     def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        self._stencils: dict[int, _Stencils] = {}
+        # Writes a message that is no part of another.
+        self.whole = self.stenciled if schema.message_type is meta.ObjectMeta else self.members
         self._texts = {number: _Texts(schema, field) for number, field in schema.direct.items()}
         self._unset = {number: text for number, field in schema.direct.items() if (text := _unset(field))}
         self._layouts: dict[int, _Layout] = {}
@@ -187,6 +205,23 @@ class _Writer:
             return "".join(map(getitem, texts, cut(data))) + unset
         except _WRONG_CUT:
             raise _Unusual from None
+
+    def stenciled(self, data: bytes) -> str:
+        """The same as `members`, by a stencil if one fits."""
+        if (stencils := self._stencils.get(len(data))) is None:
+            _memory.keep(self._stencils, len(data), stencils := _Stencils(), 200)
+        for stencil in stencils:
+            if (text := stencil.fill(data)) is not None:
+                # The message has new parts, so it is not worth remembering.
+                _memory.misses += 1
+                return text
+        text = self.members(data)
+        unfit = stencils.unfit = stencils.unfit + 1
+        is_due = unfit >= STENCIL_AFTER and unfit.bit_count() == 1 and len(data) <= VALUE_BYTES_MAX
+        if is_due and _LAST_APPLIED not in data and (made := stencil_of(self._schema, data, self.members)):
+            stencils[:] = made, *stencils[: _STENCILS_MAX - 1]
+            _memory.keep(self._stencils, len(data), stencils, made.size)
+        return text
 
     def _layout_of(self, data: bytes) -> _Layout:
         sizes: dict[int, int] = {}
@@ -213,7 +248,7 @@ def _unset(field: Field) -> str:
     """The text of a field that a message does not have."""
     if field.inline:
         return _writer_of(field.schema).members(b"")
-    return f',"{field.name}":{_dumps(served_zero(field))}' if field.written else ""
+    return f',"{field.name}":{compact(served_zero(field))}' if field.written else ""
 
 
 _writer_of = cache(_Writer)

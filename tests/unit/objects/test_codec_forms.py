@@ -217,7 +217,7 @@ def kept_bytes(objects: list[Any]) -> int:
 
 
 def test_the_memory_is_bounded_and_holds_nothing_of_secrets() -> None:
-    texts = [{"annotations": {"last-applied": f"{number}" * 1000}} for number in range(1000, 1400)]
+    texts = [{"annotations": {"last-applied": f"{number}" * 1000}} for number in range(1000, 2600)]
     assert kept_bytes([core.ConfigMap(metadata=each) for each in texts]) < 1.2 * text.MEMORY_BYTES_MAX
     assert kept_bytes([core.ConfigMap(metadata=texts[0])]) > 4000
     assert kept_bytes([core.Secret(metadata=each) for each in texts[:5]]) < 4000
