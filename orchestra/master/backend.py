@@ -80,6 +80,10 @@ class StoreBackend(Protocol):
         """Waits until the store fails, and raises the reason."""
         ...
 
+    def set_cold(self, cold: bool) -> None:
+        """Says whether this master still fills its caches, so that another one had better lead next."""
+        ...
+
     async def transfer_leadership(self) -> None:
         """Hands leadership to another master before an orderly stop. Bound: it takes at most a second."""
         ...

@@ -229,7 +229,7 @@ class LeaderRunner:
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
     rebalancing. cluster: the id of the store's cluster, which a restore changes. ends_planned_stop: see
     PlannedStop.ends.
-    members: the masters' group, if they have one.
+    members: the masters' group, if they have one. set_cold: see Backend.set_cold.
     """
 
     def __init__(
@@ -249,8 +249,10 @@ class LeaderRunner:
         cluster: Callable[[], str] = lambda: "",
         ends_planned_stop: Callable[[], bool] = lambda: False,
         members: Members | None = None,
+        set_cold: Callable[[bool], None] = lambda cold: None,
     ) -> None:
         self._members = members
+        self._set_cold = set_cold
         self._election = election
         self._objects = objects
         self._agents = agents
@@ -277,6 +279,7 @@ class LeaderRunner:
     async def run(self) -> None:
         """Returns when the store has closed; the store's owner reports the reason."""
         winning: asyncio.Future[LeaderTerm] | None = None
+        self._set_cold(True)
         try:
             while True:
                 winning = winning or asyncio.ensure_future(self._election.won())
@@ -310,11 +313,13 @@ class LeaderRunner:
                     await self._run_term(plane, supervisor, winning.result())
         finally:
             plane.stop()
+        self._set_cold(True)
         await plane.release()
         return has_won
 
     async def _note_warmth(self, plane: ControlPlane) -> None:
         await plane.informers.wait_synced()
+        self._set_cold(False)
         self.warmed.set()
 
     async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:

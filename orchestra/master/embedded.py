@@ -177,6 +177,10 @@ class EmbeddedBackend:
         """Waits until the member fails or is removed from the cluster, and raises the reason."""
         await first_of(self._member.failed(), self._own.watch_removal())
 
+    def set_cold(self, cold: bool) -> None:
+        """Has this member stand after the others, while it is cold."""
+        self._member.set_cold(cold)
+
     async def transfer_leadership(self) -> None:
         """Hands leadership to another voter before a stop, if this master leads. A failure is logged."""
         member = self._member

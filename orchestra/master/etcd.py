@@ -98,6 +98,9 @@ class EtcdBackend:
         """Never returns: an etcd cluster that does not answer may recover."""
         await asyncio.get_running_loop().create_future()
 
+    def set_cold(self, cold: bool) -> None:
+        """Does nothing: etcd's election knows no preference."""
+
     async def transfer_leadership(self) -> None:
         """Leaves the Service `kubernetes`. `close` resigns, which lets another master lead at once."""
         await self._presence.leave()

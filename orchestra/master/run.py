@@ -227,6 +227,7 @@ async def assemble(
             ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
             maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
             members=backend.members,
+            set_cold=backend.set_cold,
         )
         parts.objects, parts.network, parts.registry = objects, network, registry
         parts.web, parts.server, parts.runner = web, server, runner

@@ -237,6 +237,10 @@ class LinkedBackend:
         """Returns when the first process has ended."""
         await self._link.lost.wait()
 
+    def set_cold(self, cold: bool) -> None:
+        """Tells the first process, which has the store."""
+        self._link.tell("set_cold", cold)
+
     async def transfer_leadership(self) -> None:
         """Does nothing: the first process hands the leadership over before it stops the others."""
 

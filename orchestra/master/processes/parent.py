@@ -154,6 +154,8 @@ class Parent:
             # Agents and masters that are connected here come back on new connections.
             self._engine.send_away()
             await to_its_end(self._stop_own_plane())
+            # The other process has filled its caches before it said that it is ready.
+            self._backend.set_cold(False)
             leader = self._backend.election.leader
             self._has_used_term = leader is not None and leader.name == self._parts.live.value.name
             self._serve_apart()
@@ -176,6 +178,7 @@ class Parent:
     async def _lose_plane(self) -> None:
         """Lets a master with a warm control plane lead, if there is another one."""
         self._set_control_address("")
+        self._backend.set_cold(True)
         await self._backend.transfer_leadership()
 
     async def fresh_term(self) -> LeaderTerm:

@@ -50,6 +50,7 @@ class Served(StoreService):
         self.scrapes, self.live_addresses = family.scrapes, parts.backend.live_addresses
         self.begin_upload, self.end_upload = self._uploads.begin, self._uploads.end
         self.add_audit_line = parts.backend.gate.audit.add_line
+        self.set_cold = parts.backend.set_cold
 
     async def welcome(self) -> Welcome:
         """Returns what the process needs to start."""

@@ -260,6 +260,10 @@ class RaftCore:
         """Says whether the disk is full or hangs. Then this member follows in memory and does not stand."""
         self._state.stalled = stalled
 
+    def set_cold(self, cold: bool) -> None:
+        """Says whether other members are to be preferred as the next leader. Only timing depends on it."""
+        self._state.cold = cold
+
     def abandon_incoming(self) -> Ready:
         """The disk is too full for the chunks of the current Ready, or to install the snapshot.
 

@@ -48,11 +48,15 @@ def tick_election(state: State) -> None:
         state.elapsed = max(state.elapsed - 1, -_PATIENCE_TIMEOUTS * state.settings.election_ticks)
         return
     state.elapsed += 1
+    timeout = state.timeout
+    if state.cold and state.leader != NO_NODE:
+        # The timeouts of the others are over by then.
+        timeout += state.settings.election_ticks
     if state.suspect_ticks:
         state.suspect_ticks -= 1
         if not state.suspect_ticks:
-            state.elapsed = state.timeout
-    if state.elapsed < state.timeout:
+            state.elapsed = timeout
+    if state.elapsed < timeout:
         return
     if may_stand(state) and not state.is_vote_unsaved:
         campaign(state, pre=state.settings.pre_vote)
@@ -77,9 +81,9 @@ def announce_term(state: State) -> None:
 def suspect(state: State, node: int) -> None:
     """Starts an election soon if the link from the leader, or from the candidate voted for, broke.
 
-    This makes failover faster; safety does not depend on it. Members start one by one, by id, so that votes
-    are rarely split, and failed elections are repeated soon, a limited number of times. Does nothing with
-    lease reads: a member must not vote before the leader's lease has ended (thesis §6.4.1).
+    This makes failover faster; safety does not depend on it. Members start one by one, by id and cold ones
+    last, so that votes are rarely split. Failed elections are repeated soon, a limited number of times. Does
+    nothing with lease reads: a member must not vote before the leader's lease has ended (thesis §6.4.1).
     """
     lost = state.leader or state.vote
     if lost != node or node == state.node or state.suspect_ticks or state.settings.lease_reads:
@@ -88,7 +92,7 @@ def suspect(state: State, node: int) -> None:
         return
     state.fast_elections = _FAST_ELECTIONS
     others = sorted(state.log.configuration.all_voters - {node})
-    rank = others.index(state.node) if state.node in others else len(others)
+    rank = others.index(state.node) if state.node in others and not state.cold else len(others)
     latest = max(state.settings.election_ticks - 1, 1)
     state.suspect_ticks = 1 + min(_STAGGER_TICKS * rank + state.rng.randrange(_STAGGER_TICKS), latest)
 

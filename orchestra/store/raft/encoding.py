@@ -140,8 +140,10 @@ def message_to_wire(message: Message) -> pb.PeerMessage:
             )
         case Heartbeat(term=term, commit=commit, round=round_):
             return pb.PeerMessage(heartbeat=pb.Heartbeat(term=term, commit=commit, round=round_))
-        case HeartbeatResponse(term=term, round=round_, received=received, stalled=stalled):
-            response = pb.HeartbeatResponse(term=term, round=round_, received=received, stalled=stalled)
+        case HeartbeatResponse(term=term, round=round_, received=received, stalled=stalled, cold=cold):
+            response = pb.HeartbeatResponse(
+                term=term, round=round_, received=received, stalled=stalled, cold=cold
+            )
             return pb.PeerMessage(heartbeat_response=response)
         case ReadRequest(term=term, id=id_):
             return pb.PeerMessage(read_request=pb.ReadRequest(term=term, id=id_))
@@ -227,7 +229,7 @@ _FROM_WIRE: dict[str, Callable[..., Message]] = {
     "append_response": _append_response,
     "heartbeat": lambda wire, frm, to: Heartbeat(frm, to, wire.term, wire.commit, wire.round),
     "heartbeat_response": lambda wire, frm, to: HeartbeatResponse(
-        frm, to, wire.term, wire.round, wire.received, wire.stalled
+        frm, to, wire.term, wire.round, wire.received, wire.stalled, wire.cold
     ),
     "vote_request": _vote_request,
     "vote_response": lambda wire, frm, to: VoteResponse(frm, to, wire.term, wire.granted, wire.pre),

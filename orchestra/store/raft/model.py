@@ -174,6 +174,8 @@ class HeartbeatResponse:
     received: int = 0
     # Whether the follower's disk is full, or hangs.
     stalled: bool = False
+    # See State.cold.
+    cold: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,6 +56,7 @@ class Progress:
         "_bytes",
         "_inflight",
         "active",
+        "cold",
         "commit_sent",
         "match",
         "must_send",
@@ -78,6 +79,8 @@ class Progress:
         self.received = 0
         # Whether its disk is full, or hangs.
         self.stalled = False
+        # See State.cold.
+        self.cold = False
         # The next entry to send.
         self.next = next_index
         self.state = ProgressState.PROBE

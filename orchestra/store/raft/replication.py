@@ -55,7 +55,9 @@ def handle_heartbeat(state: State, message: Heartbeat) -> None:
         state.log.commit_to(message.commit)
     received = state.received if state.received > state.log.durable else 0
     state.out.append(
-        HeartbeatResponse(state.node, message.frm, state.term, message.round, received, state.stalled)
+        HeartbeatResponse(
+            state.node, message.frm, state.term, message.round, received, state.stalled, state.cold
+        )
     )
 
 
@@ -111,7 +113,7 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
         return
     progress.active = True
     progress.paused = False
-    progress.received, progress.stalled = message.received, message.stalled
+    progress.received, progress.stalled, progress.cold = message.received, message.stalled, message.cold
     if message.received > progress.match:
         if progress.state is ProgressState.PROBE and message.received + 1 >= state.log.first_index:
             progress.replicate()

@@ -109,6 +109,8 @@ class State:
     announced_term: int = 0
     # Whether the disk is full, or hangs.
     stalled: bool = False
+    # Whether this member would need long to do a leader's other work. It then lets others stand first.
+    cold: bool = False
     # On a follower: the last entry known to match the log of this term's leader, durable or not.
     received: int = 0
     # The size of what a follower has appended since the last Ready.

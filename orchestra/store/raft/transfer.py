@@ -7,8 +7,9 @@ from orchestra.store.raft.state import State
 
 
 def transfer(state: State, to: int) -> None:
-    """Starts a transfer to `to`, 0 for the member with the newest log. The leader refuses proposals
-    meanwhile.
+    """Starts a transfer to `to`. The leader refuses proposals meanwhile.
+
+    With 0 it chooses the member with the newest log, and a cold one only if all are.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)
@@ -22,7 +23,7 @@ def transfer(state: State, to: int) -> None:
         and progress.state is ProgressState.REPLICATE
     }
     if to == NO_NODE:
-        to = min(able, key=lambda node: (-able[node].match, node), default=NO_NODE)
+        to = min(able, key=lambda node: (able[node].cold, -able[node].match, node), default=NO_NODE)
     if to not in able:
         who = f"{to:016x} does not follow" if to else "no other voter follows"
         raise NotCaughtUp(f"cannot transfer leadership: {who} the log closely enough")

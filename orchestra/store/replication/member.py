@@ -236,6 +236,10 @@ class Member(MemberView):
         """
         await self._requests.leader.ask(pb.Ask(move_leader=to))
 
+    def set_cold(self, cold: bool) -> None:
+        """See RaftCore.set_cold."""
+        self._driver.core.set_cold(cold)
+
     async def publish(self, api_address: str, etcd_address: str) -> None:
         """Writes this member's addresses to the membership, and retries until that is done.
 

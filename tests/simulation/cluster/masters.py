@@ -178,6 +178,7 @@ class Master(group.Node):
                     leader_tasks=backend.lead,
                     maintenance=partial(world.maintenance, backend),
                     members=backend.members,
+                    set_cold=backend.set_cold,
                 )
                 try:
                     await backend.start(supervisor, self.address, objects)

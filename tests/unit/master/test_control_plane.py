@@ -84,7 +84,10 @@ class Scene:
         self.store = MemoryStore()
         self.objects = ObjectStore(self.store, clock=SystemClock(), rng=random.Random(1))
         self.election, self.agents = Election(self.store), Agents()
-        self.runner = LeaderRunner(self.election, self.objects, self.agents, "m1", SystemClock())
+        self.cold: list[bool] = []
+        self.runner = LeaderRunner(
+            self.election, self.objects, self.agents, "m1", SystemClock(), set_cold=self.cold.append
+        )
 
 
 @pytest.fixture
@@ -116,6 +119,7 @@ async def test_every_term_has_a_new_control_plane_that_accepts_agents(scene: Sce
     assert again is not None
     assert again.liveness is not control_plane.liveness
     assert again.hub is not control_plane.hub
+    assert scene.cold == [True, False, True, False], "it is cold until each plane has filled its caches"
 
 
 async def test_a_deposed_leaders_write_is_refused_by_the_store(scene: Scene) -> None:

@@ -76,3 +76,28 @@ def test_a_transfer_to_the_leader_does_nothing() -> None:
     group[1].propose([b"a"])
     group.settle()
     assert group.leaders() == [1]
+
+
+@pytest.mark.parametrize(("cold", "successor"), [((2,), 3), ((3,), 2), ((2, 3), 2)])
+def test_a_cold_member_takes_over_only_if_all_are(cold, successor) -> None:
+    group = three()
+    for number in cold:
+        group[number].set_cold(True)
+    group.tick(2)
+    group[1].transfer_leadership()
+    group.settle()
+    assert group.leaders() == [successor]
+
+
+@pytest.mark.parametrize("link_breaks", [False, True])
+@pytest.mark.parametrize("cold", [(2,), (3,), (2, 3)])
+def test_a_cold_member_stands_after_the_others(cold, link_breaks) -> None:
+    group = three()
+    for number in cold:
+        group[number].set_cold(True)
+    group.separate(1)
+    for number in (2, 3) if link_breaks else ():
+        group[number].suspect(1)
+    group.tick(10 if link_breaks else 60)
+    (leader,) = set(group.leaders()) - {1}
+    assert leader not in cold or len(cold) == 2
