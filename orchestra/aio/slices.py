@@ -105,6 +105,11 @@ async def give_way(*, for_cache: bool = False, for_answer: bool = False) -> None
         line = allowance.woken
 
 
+def is_bulk_waiting() -> bool:
+    """Whether the last turn had too little room for the bulk work of controllers and their like."""
+    return _of_loop()[0].short_turns > 0
+
+
 async def sliced(items: Iterable[T]) -> AsyncIterator[T]:
     """Yields the items, and gives way before each. Pass a copy of a collection that may change meanwhile."""
     for item in items:

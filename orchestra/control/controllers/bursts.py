@@ -2,8 +2,12 @@
 
 A Deployment whose pods start one by one would otherwise cost a pass over all of them and three writes for
 every few pods: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
+
+A rate alone does not show a burst: those writes keep a slow or large master from ever reaching it. So many
+changes also make a burst if the controllers could not keep up meanwhile.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.clock import Clock
@@ -20,13 +24,18 @@ COOLDOWN_NS_EACH: Final = NS_PER_MS // 2
 COOLDOWN_NS_MAX: Final = 500 * NS_PER_MS
 # The count is aged once for this many changes, so that most changes read no clock.
 _CHANGES_AT_ONCE: Final = 32
+# The burst of a master that cannot keep up lasts this long after the last sign of that.
+_STRAINED_NS: Final = 3 * NS_PER_SECOND
 
 
 class PodBursts:
-    """Counts the recent changes of all pods."""
+    """Counts the recent changes of all pods. is_busy: whether controllers wait for their turn to work."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self, clock: Clock, is_busy: Callable[[], bool] = bool) -> None:
+        self._clock, self._is_busy = clock, is_busy
+        # The changes that have come while it was busy, less those that have come while it was not.
+        self._strain = 0
+        self._strained_until_ns = clock.monotonic_ns()
         self._new = 0
         self._count = 0.0
         self._has_begun = False
@@ -37,16 +46,26 @@ class PodBursts:
         self._new += 1
         if self._new == _CHANGES_AT_ONCE:
             now_ns = self._clock.monotonic_ns()
-            self._count, self._counted_ns, self._new = self._count_at(now_ns) + self._new, now_ns, 0
+            before = self._count_at(now_ns)
+            self._count, self._counted_ns, self._new = before + self._new, now_ns, 0
             self._has_begun = self._count >= (CHANGES_LASTING if self._has_begun else CHANGES_MIN)
+            step = _CHANGES_AT_ONCE if self._is_busy() else -_CHANGES_AT_ONCE
+            # After a pause it begins anew.
+            self._strain = min(max(self._strain + step, 0), CHANGES_MIN) if before >= 1 else 0
+            if self._strain == CHANGES_MIN:
+                self._strained_until_ns = now_ns + _STRAINED_NS
 
     def is_on(self) -> bool:
         """Whether there is a burst."""
-        return self._has_begun and self._count_at(self._clock.monotonic_ns()) >= CHANGES_LASTING
+        now_ns = self._clock.monotonic_ns()
+        is_fast = self._has_begun and self._count_at(now_ns) >= CHANGES_LASTING
+        return is_fast or now_ns < self._strained_until_ns
 
     def cooldown_ns(self) -> int:
         """The least time between two reconciles of one key: 0, unless there is a burst."""
-        count = self._count_at(self._clock.monotonic_ns())
+        count = self._count_at(now_ns := self._clock.monotonic_ns())
+        if now_ns < self._strained_until_ns:
+            count = max(count, CHANGES_MIN)
         return 0 if count < CHANGES_MIN else min(int(count * COOLDOWN_NS_EACH), COOLDOWN_NS_MAX)
 
     def _count_at(self, now_ns: int) -> float:

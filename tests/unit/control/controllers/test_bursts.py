@@ -29,6 +29,26 @@ def test_only_a_burst_has_a_cooldown_and_that_ends_within_seconds():
     assert bursts.cooldown_ns() == 0
 
 
+@pytest.mark.parametrize("per_second", [32, 0], ids=["keeps up", "pauses"])
+def test_a_master_that_cannot_keep_up_has_a_burst_at_a_low_rate(per_second):
+    is_busy = True
+    bursts = PodBursts(clock := ManualClock(), lambda: is_busy)
+
+    def after(seconds, per_second=32):
+        for _ in range(seconds):
+            change(bursts, per_second)
+            clock.advance(1)
+        return bursts.is_on(), bursts.cooldown_ns() > 0
+
+    assert after(14) == (False, False), "the start of a hundred pods is no burst"
+    assert after(4) == after(60) == (True, True)
+    is_busy = False
+    assert after(3, per_second) == (False, False)
+    after(16, per_second)
+    is_busy = True
+    assert after(14) == (False, False)
+
+
 @pytest.mark.parametrize(("outcome", "seconds"), [(DONE, 0.5), (Outcome(0), 0)])
 async def test_a_key_waits_for_the_cooldown_unless_it_has_work_left(outcome, seconds):
     reconciler, loop = Scripted(outcome), asyncio.get_running_loop()
