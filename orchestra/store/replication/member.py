@@ -237,7 +237,7 @@ class Member(MemberView):
         await self._requests.leader.ask(pb.Ask(move_leader=to))
 
     def set_cold(self, cold: bool) -> None:
-        """See RaftCore.set_cold."""
+        """Says whether other members are to be preferred as the next leader."""
         self._driver.core.set_cold(cold)
 
     async def publish(self, api_address: str, etcd_address: str) -> None:
