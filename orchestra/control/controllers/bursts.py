@@ -33,7 +33,7 @@ class PodBursts:
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = bool) -> None:
         self._clock, self._is_busy = clock, is_busy
-        # The changes that have come while it was busy, less those that have come while it was not.
+        # A change of a pod raises this count while the controllers are busy, and lowers it otherwise.
         self._strain = 0
         self._strained_until_ns = clock.monotonic_ns()
         self._new = 0
@@ -50,7 +50,7 @@ class PodBursts:
             self._count, self._counted_ns, self._new = before + self._new, now_ns, 0
             self._has_begun = self._count >= (CHANGES_LASTING if self._has_begun else CHANGES_MIN)
             step = _CHANGES_AT_ONCE if self._is_busy() else -_CHANGES_AT_ONCE
-            # After a pause it begins anew.
+            # The strain returns to 0 when no pod has changed for some seconds.
             self._strain = min(max(self._strain + step, 0), CHANGES_MIN) if before >= 1 else 0
             if self._strain == CHANGES_MIN:
                 self._strained_until_ns = now_ns + _STRAINED_NS
