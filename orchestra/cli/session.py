@@ -162,6 +162,12 @@ class Session:
         """The namespace of the request; "" when -A asks for all."""
         return "" if getattr(self.options, "all_namespaces", False) else self.settings.namespace
 
+    @property
+    def cluster_flags(self) -> list[str]:
+        """The flags of this command that have chosen its cluster."""
+        given = ((name, getattr(self.options, name)) for name in ("context", "server"))
+        return [f"--{name}={value}" for name, value in given if value]
+
     def take_no_words(self) -> None:
         """Checks that there are no arguments. Raises: UsageError."""
         if self.words:

@@ -1,4 +1,4 @@
-"""Asks a cluster what `orchestra.hosts.doctor.cluster` needs to judge it."""
+"""Asks a cluster what `orchestra.objects.findings.cluster` needs to judge it."""
 
 import asyncio
 import contextlib
@@ -15,11 +15,13 @@ from orchestra.cli.verbs.member import members_at, members_seen
 from orchestra.cli.verbs.site_certificates import askers
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
-from orchestra.hosts.doctor import cluster, edge, masters
+from orchestra.hosts.doctor import edge
 from orchestra.hosts.doctor.certificates import certificate_findings
 from orchestra.hosts.doctor.facts import Offset
-from orchestra.hosts.doctor.findings import Finding
-from orchestra.hosts.doctor.volumes import volume_findings
+from orchestra.hosts.doctor.versions import version_findings
+from orchestra.objects.findings import cluster, masters
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import (
     EVENT,
     INGRESS,
@@ -114,7 +116,7 @@ class ClusterChecks:
         nodes = await self._ask("the nodes", client.list(NODE))
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)
-        self.findings += cluster.version_findings(__version__, versions, nodes.items if nodes else ())
+        self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
         if pods := await self._ask("the pods", client.list(POD, "", fields="spec.nodeName=")):
             self.findings += cluster.pod_findings(pods.items)
         if volumes := await self._ask("the volumes", client.list(PERSISTENT_VOLUME)):

@@ -11,11 +11,11 @@ from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cluster_checks import ClusterChecks
 from orchestra.hosts.doctor.clocks import apart
-from orchestra.hosts.doctor.findings import Finding, worst_first
 from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose, route_findings, user_findings
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.services.layout import MASTER, ROLES
+from orchestra.objects.findings.finding import Finding, worst_first
 
 
 @dataclass

@@ -11,7 +11,6 @@ from orchestra.base.systems import is_terminal
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
-from orchestra.hosts.doctor.findings import some
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.changes import Changes, bring
@@ -23,6 +22,7 @@ from orchestra.hosts.fleet.proxies import bring_haproxy
 from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
+from orchestra.objects.findings.finding import some
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.readiness import is_ready
 

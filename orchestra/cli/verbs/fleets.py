@@ -14,7 +14,6 @@ from orchestra.base.systems import is_terminal
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
-from orchestra.hosts.doctor.findings import some
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, load_inventory, parse_hosts
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import OWN_FLAGS
@@ -23,6 +22,7 @@ from orchestra.hosts.fleet.restoring import Restore
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.objects.findings.finding import some
 
 
 def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:

@@ -16,15 +16,15 @@ from orchestra.cli.printing.tabs import align
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import Found, find, target_of
-from orchestra.cli.resources.revisions import (
+from orchestra.cli.session import Session
+from orchestra.cli.why import hints
+from orchestra.client.revisions import (
     Revision,
     annotations_after_undo,
     numbered,
     revisions_of,
     running_revision,
 )
-from orchestra.cli.session import Session
-from orchestra.cli.why import hints
 from orchestra.client.waiting.pulls import Pulls
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import changes as changes_of

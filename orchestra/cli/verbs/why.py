@@ -12,12 +12,12 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.files import expand, load, set_namespaces
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.cli.why.admitting import checked_here, is_denied
-from orchestra.cli.why.asking import Result, ask
 from orchestra.cli.why.hints import named_namespace, nearest_event
 from orchestra.cli.why.printing import data_of, text_of
-from orchestra.cli.why.reading import Reading
-from orchestra.cli.why.subjects import WORKLOADS
+from orchestra.control.why.admitting import checked_here, is_denied
+from orchestra.control.why.asking import Result, ask
+from orchestra.control.why.reading import Reading
+from orchestra.control.why.subjects import WORKLOADS
 from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
 
 # The exit code if a pod gets no node. 1 and 2 mean, as for every command, that there is no answer.
@@ -56,14 +56,14 @@ def _manifests(session: Session) -> dict[str, list[ApiObject]]:
     return by_file
 
 
-async def _as_applied(reading: Reading, obj: ApiObject) -> ApiObject:
+async def _as_applied(session: Session, reading: Reading, obj: ApiObject) -> ApiObject:
     """Returns a workload as `apply` would leave it. A pod that differs from the stored one is a new one."""
     its, is_pod = obj.metadata, kind_of(obj) is POD
     its.ClearField("resourceVersion")
     if not its.name and its.generateName:
         its.name = f"{its.generateName}new"
     try:
-        applied, outcome = await reading.session.client.apply(obj, dry_run=True)
+        applied, outcome = await session.client.apply(obj, dry_run=True)
     except (Forbidden, NotFound, Invalid) as error:
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
@@ -84,7 +84,7 @@ async def _results(session: Session) -> tuple[list[Result], Reading]:
         for name, written in by_file.items():
             for obj in written:
                 if kind_of(obj) in (POD, *WORKLOADS) and len(objects) <= _ASKED_MAX:
-                    objects.append(await _as_applied(reading, obj))
+                    objects.append(await _as_applied(session, reading, obj))
                     files[id(objects[-1])] = name
         if not objects:
             raise OrchestraError("the manifests have no pod and no workload")

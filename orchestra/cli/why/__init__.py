@@ -1,1 +1,1 @@
-"""The parts of `orchestra why`: they read the cluster, draft the pods that do not exist yet, and print."""
+"""Prints the answers of `orchestra why`, whole and in the short form of other commands."""

@@ -68,9 +68,9 @@ async def short_form(session: Session, obj: ApiObject) -> list[str]:
         obj = await session.client.get(kind_of(obj), obj.metadata.namespace, obj.metadata.name)
         if not (pods := await unplaced_pods(session, obj)):
             return []
-        from orchestra.cli.why.asking import ask
         from orchestra.cli.why.printing import short_lines
-        from orchestra.cli.why.reading import Reading, TooLarge
+        from orchestra.control.why.asking import ask
+        from orchestra.control.why.reading import Reading, TooLarge
 
         try:
             (result,) = await ask(Reading(session, limit=_LISTED_MAX), [obj], {}, may_write=False)

@@ -6,14 +6,12 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 from orchestra.cli.printing.tabs import align
-from orchestra.cli.why.asking import Result
 from orchestra.control.scheduling.advice.answer import Answer, NodeAnswer
-from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.commands import target_of
-from orchestra.control.scheduling.advice.reasons import nearest_text
-from orchestra.control.scheduling.advice.search import Advice
 from orchestra.control.scheduling.advice.subject import is_draft
 from orchestra.control.scheduling.advice.words import amount_text, counted, some
+from orchestra.control.why.asking import Result
+from orchestra.control.why.words import advice_of, as_sentence, nearest_of, obstacle_of
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import unplaced_message
@@ -29,7 +27,7 @@ def text_of(result: Result, namespace: str, only: Collection[str]) -> str:
     fitting = [node for node in nodes if not node.reasons]
     limit = len(only) or ROWS_MAX
     parts = [
-        [_verdict(result), *_victims(answer), *(f"{_sentence(each.text)}." for each in answer.holds)],
+        [_verdict(result), *_victims(answer), *(f"{as_sentence(each.text)}." for each in answer.holds)],
         _limits(result),
         [_introduction(result)] if nodes else [],
         _scores(fitting, limit) if not result.hidden else _refusals(fitting, limit),
@@ -46,10 +44,9 @@ def short_lines(result: Result, namespace: str) -> list[str]:
     answer = result.answer
     if not answer.is_stuck or result.hidden:
         return []
-    why = [each.text for each in answer.holds] or [_nearest(answer) or "the cluster has no nodes"]
-    lines = [f"{_pod_name(answer)} gets no node: {'; '.join(why)}."]
+    lines = [f"{_pod_name(answer)} gets no node: {obstacle_of(answer)}."]
     for advice in answer.advice[:1]:
-        sentence, commands = _advice(answer, advice, namespace)
+        sentence, commands = advice_of(answer, advice, namespace)
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     its = result.asked.metadata
     where = [*["-n", its.namespace] * (its.namespace != namespace), *answer.subject.flags]
@@ -61,7 +58,7 @@ def data_of(result: Result, namespace: str) -> dict[str, Any]:
     answer, its = result.answer, result.asked.metadata
     advice = []
     for each in answer.advice:
-        sentence, commands = _advice(answer, each, namespace)
+        sentence, commands = advice_of(answer, each, namespace)
         changes = [change.text for change in each.changes]
         advice.append(
             {"text": sentence, "changes": changes, "commands": commands, "placed": each.outcome.placed}
@@ -106,10 +103,6 @@ def _node_data(node: NodeAnswer) -> dict[str, Any]:
             {"kind": each.kind, "key": each.key, "text": each.text, "pods": [*each.pods], **amounts}
         )
     return {"name": node.name, "fits": not reasons, "reasons": reasons, "scores": node.scores}
-
-
-def _sentence(text: str) -> str:
-    return text[:1].upper() + text[1:]
 
 
 def _pod_name(answer: Answer) -> str:
@@ -173,7 +166,7 @@ def _limits(result: Result) -> list[str]:
 def _introduction(result: Result) -> str:
     answer, pod = result.answer, result.answer.pod
     asks = some([f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests])
-    name = "It" if result.is_about_pod else _sentence(_pod_name(answer)).replace("Pod/", "pod/")
+    name = "It" if result.is_about_pod else as_sentence(_pod_name(answer)).replace("Pod/", "pod/")
     text = f"{name} asks {asks or 'no resources'}."
     if result.hidden:
         return text
@@ -186,7 +179,7 @@ def _introduction(result: Result) -> str:
     when = (
         "if it were scheduled again now, " if pod.spec.nodeName else "apart from that, " * bool(answer.holds)
     )
-    return f"{text} {_sentence(when + count)}."
+    return f"{text} {as_sentence(when + count)}."
 
 
 def _groups(nodes: Sequence[NodeAnswer], limit: int) -> tuple[list[tuple[str, NodeAnswer]], list[str]]:
@@ -242,36 +235,9 @@ def _others(result: Result, only: Collection[str], limit: int) -> list[str]:
     )
 
 
-def _nearest(answer: Answer) -> str:
-    if not answer.nodes or not answer.nodes[0].reasons:
-        return ""
-    node = answer.nodes[0]
-    uses = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
-    return ", and ".join([nearest_text(node.name, node.reasons), *uses])
-
-
 def _shortage(answer: Answer) -> str:
     """Returns the sentence that sets the nearest node's shortage beside the measurements, if any."""
-    return f"{_nearest(answer)}." if answer.uses else ""
-
-
-def _advice(answer: Answer, advice: Advice, namespace: str) -> tuple[str, list[str]]:
-    """Returns the sentences of an advice, and its commands."""
-    commands, by_hand = commands_of(answer.subject, advice.changes, namespace)
-    outcome, replicas = advice.outcome, answer.subject.replicas
-    if replicas == 1:
-        then = f"the pod fits on {outcome.placements[0].node}"
-    elif outcome.stuck is None:
-        then = "every pod has a node"
-    else:
-        then = f"{outcome.placed} of {replicas} pods have a node"
-    subject = answer.subject
-    if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
-        then += ", also during the rollout"
-    victims = [name for each in outcome.placements for name in each.victims]
-    then += f", by preempting {some(victims)}" * bool(victims)
-    changes = ", and ".join(change.text for change in advice.changes)
-    return f"{_sentence(changes)}{f' ({by_hand})' * bool(by_hand)}. Then {then}.", commands
+    return f"{nearest_of(answer)}." if answer.uses else ""
 
 
 def _advice_lines(answer: Answer, namespace: str) -> Iterator[str]:
@@ -282,7 +248,7 @@ def _advice_lines(answer: Answer, namespace: str) -> Iterator[str]:
     for number, advice in enumerate(answer.advice):
         if number < 2:
             yield ("The smallest change that helps:", "Instead of that:")[number]
-        sentence, commands = _advice(answer, advice, namespace)
+        sentence, commands = advice_of(answer, advice, namespace)
         yield f"  {sentence}"
         yield from (f"    {command}" for command in commands)
     if answer.is_cut_short:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from orchestra.hosts.doctor.findings import Finding
+from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.https import read_standings
 from orchestra.objects.printers.ages import duration

@@ -5,7 +5,7 @@ from statistics import median
 from typing import Final
 
 from orchestra.hosts.doctor.facts import Facts, Offset
-from orchestra.hosts.doctor.findings import Finding
+from orchestra.objects.findings.finding import Finding
 from orchestra.objects.printers.ages import duration
 
 # How far a clock may be off. Masters' clocks date objects and start CronJobs; other clocks only date logs.

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.hosts.doctor.facts import Facts
-from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.doctor.firewalls import opening
 from orchestra.hosts.doctor.purpose import WEB_PORTS
+from orchestra.objects.findings.finding import Finding, some
 from orchestra.objects.network.exposing import addresses_of, standing_warnings
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready

@@ -7,15 +7,11 @@ from typing import NamedTuple
 
 from orchestra.hosts.doctor.clocks import apart, common_time
 from orchestra.hosts.doctor.facts import Facts
-from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.doctor.firewalls import opening
 from orchestra.hosts.doctor.purpose import TUNNEL, Port, Purpose
 from orchestra.hosts.services.layout import AGENT, MASTER
-
-NEW_MACHINE_ID = (
-    "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
-    "reboot, which may change its address"
-)
+from orchestra.objects.findings.cluster import NEW_MACHINE_ID
+from orchestra.objects.findings.finding import Finding, some
 
 
 class Peer(NamedTuple):

@@ -15,10 +15,10 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.haproxy import NoHAProxy, find_haproxy
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.facts import Facts, parse_facts
-from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.doctor.script import SCRIPT
 from orchestra.hosts.services.layout import AGENT, ROLES, Layout
+from orchestra.objects.findings.finding import Finding
 
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")

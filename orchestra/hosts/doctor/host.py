@@ -6,10 +6,10 @@ from typing import Final
 
 from orchestra.hosts.doctor.clocks import own_clock
 from orchestra.hosts.doctor.facts import Disk, Facts
-from orchestra.hosts.doctor.findings import Finding, worst_first
 from orchestra.hosts.doctor.firewalls import accepting_pods
 from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
 from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.objects.findings.finding import Finding, worst_first
 
 MIB: Final = 1 << 20
 _DATA_BYTES_MIN: Final = 64 * MIB

@@ -13,7 +13,6 @@ from typing import Any, Final
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.facts import Facts, parse_facts
-from orchestra.hosts.doctor.findings import Finding, worst_first
 from orchestra.hosts.doctor.group import Path, Peer, blocked_findings, group_findings, paths_to_try
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable
 from orchestra.hosts.doctor.purpose import TUNNEL, Port, Purpose
@@ -23,6 +22,7 @@ from orchestra.hosts.fleet.bundles.pythons import OLDEST, can_bring
 from orchestra.hosts.fleet.bundles.releases import CURRENT
 from orchestra.hosts.fleet.ssh.shell import Shell
 from orchestra.hosts.services.layout import AGENT, MASTER, PROGRAMS
+from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
 _RELEASE_BYTES: Final = 150 * MIB

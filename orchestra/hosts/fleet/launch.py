@@ -5,7 +5,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.fleet import checks, plans
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
@@ -18,6 +17,7 @@ from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.restoring import Restore
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
+from orchestra.objects.findings.finding import Finding, some
 
 
 @dataclass

@@ -3,12 +3,12 @@
 import asyncio
 from pathlib import Path
 
-from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.fleet.checks import Candidate, examine, gather
 from orchestra.hosts.fleet.inventory.files import parse_hosts
 from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.objects.findings.finding import Finding
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 

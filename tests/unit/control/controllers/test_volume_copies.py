@@ -18,8 +18,8 @@ from orchestra.control.controllers.runner import Controller
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.volume_copies import VolumeCopiesReconciler
 from orchestra.control.scheduling.trial import why_unplaced
-from orchestra.hosts.doctor.volumes import volume_findings
 from orchestra.objects import volumes
+from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.copies import NO_ROOM, Task, read_copies, write_copies
 from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING, awaited_copies

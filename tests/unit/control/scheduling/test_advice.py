@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.cli.why.asking import Result
 from orchestra.cli.why.printing import short_lines, text_of
 from orchestra.control.scheduling.advice import search
 from orchestra.control.scheduling.advice.answer import advise, examine
@@ -15,6 +14,7 @@ from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.model import Facts, Model
 from orchestra.control.scheduling.advice.rehearsal import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
+from orchestra.control.why.asking import Result
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
 from orchestra.pb.metrics_v1_pb2 import Usage

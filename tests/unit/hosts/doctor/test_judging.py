@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor import cluster
 from orchestra.hosts.doctor.facts import Facts, Offset, parse_facts
 from orchestra.hosts.doctor.firewalls import firewalls_of
 from orchestra.hosts.doctor.group import Path, Peer, blocked_findings, group_findings, paths_to_try
@@ -15,6 +14,7 @@ from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
 from orchestra.hosts.fleet.checks import obstacles
 from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.objects.findings import cluster
 from orchestra.pb import core
 
 BOTH, NODE = Purpose(), Purpose(frozenset([AGENT]))

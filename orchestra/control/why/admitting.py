@@ -3,7 +3,7 @@
 from typing import Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, invalid
-from orchestra.cli.why.reading import Reading
+from orchestra.control.why.reading import Reading
 from orchestra.objects import kinds
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import BadRequest
-from orchestra.hosts.doctor.findings import Finding
 from orchestra.objects import volumes
+from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.standing import NO_FAILOVER, claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND

@@ -1,15 +1,16 @@
 """Answers the question for some pods and workloads: reads the cluster, rehearses, measures and advises."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
-from orchestra.cli.why.reading import Reading
-from orchestra.cli.why.subjects import Subjects
 from orchestra.control.scheduling.advice.answer import Answer, advise, examine
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.rehearsal import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
+from orchestra.control.why.reading import Reading
+from orchestra.control.why.subjects import Subjects
 from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.strategies.strategy import strategy_of
@@ -50,25 +51,37 @@ class Result:
         return False if answer.holds or any(map(unplaced_message, waiting)) else None
 
 
+async def _at_once(work: Callable[[], Any]) -> Any:
+    return work()
+
+
 async def ask(
-    reading: Reading, objects: Sequence[ApiObject], files: Mapping[int, str], *, may_write: bool
+    reading: Reading,
+    objects: Sequence[ApiObject],
+    files: Mapping[int, str],
+    *,
+    may_write: bool,
+    compute: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once,
 ) -> list[Result]:
     """Answers for each object. `files` has the file of each manifest, by the object's id().
 
-    The pods of a manifest keep their nodes while the later manifests are rehearsed.
+    The pods of a manifest keep their nodes while the later manifests are rehearsed. `compute` runs each
+    long step, which a master does in a thread.
     """
     subjects = Subjects(reading, may_write=may_write)
     made = [await subjects.of(obj, files.get(id(obj), "")) for obj in objects]
-    model = Model(await reading.facts(sorted({obj.metadata.namespace for obj in objects})))
+    facts = await reading.facts(sorted({obj.metadata.namespace for obj in objects}))
+    model: Model = await compute(partial(Model, facts))
     results = []
     for obj, subject in zip(objects, made, strict=True):
-        answer = examine(model, subject, obj.metadata.uid if kind_of(obj) is POD else "")
+        uid = obj.metadata.uid if kind_of(obj) is POD else ""
+        answer: Answer = await compute(partial(examine, model, subject, uid))
         if answer.is_stuck and not model.facts.hidden:
             short = [
                 node for node, reasons in answer.nearest.items() if any(r.kind == "resource" for r in reasons)
             ]
             usages = await reading.usages(obj.metadata.namespace, _selector(subject), short) if short else {}
-            advise(model, answer, usages)
+            await compute(partial(advise, model, answer, usages))
         if subject.file:
             rehearse(model, subject)
         results.append(Result(obj, answer, model.facts.hidden))

@@ -1,11 +1,10 @@
-"""Reads the revisions of a workload, for `rollout`."""
+"""Reads the revisions of a workload, for `rollout` and `why`."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.client import Client
-from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, ApiObject, kind_of
+from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, ApiObject, Kind, kind_of
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
@@ -21,6 +20,14 @@ _OWN_ANNOTATIONS = (
 )
 
 
+class Lister(Protocol):
+    """What lists objects as `Client` does."""
+
+    async def list(self, kind: Kind, namespace: str, /, *, labels: str = "", limit: int = 0) -> Any:
+        """Returns a page with `items` and `continue_`. Raises: ApiError."""
+        ...
+
+
 class Revision(NamedTuple):
     """One revision of a workload. Its holder is the ReplicaSet or ControllerRevision with the template."""
 
@@ -34,7 +41,7 @@ class Revision(NamedTuple):
         return str(self.holder.metadata.annotations.get(CHANGE_CAUSE, ""))
 
 
-async def revisions_of(client: Client, obj: ApiObject) -> list[Revision]:
+async def revisions_of(client: Lister, obj: ApiObject) -> list[Revision]:
     """The revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace, labels = obj.metadata.namespace, str(selector_from(obj.spec.selector))
     if kind_of(obj) is DEPLOYMENT:
@@ -44,7 +51,7 @@ async def revisions_of(client: Client, obj: ApiObject) -> list[Revision]:
     return [Revision(each.revision, held, each) for each in owned if (held := template_in(each)) is not None]
 
 
-async def running_revision(client: Client, obj: ApiObject) -> int:
+async def running_revision(client: Lister, obj: ApiObject) -> int:
     """The number of the revision that is being rolled out, 0 while it has none."""
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.hosts.doctor.findings import Finding, some
+from orchestra.objects.findings.finding import Finding, some
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.path_faults import Fault, Trouble, faults_in
 from orchestra.pb import core

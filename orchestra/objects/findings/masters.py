@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from orchestra.hosts.doctor.findings import Finding, some
+from orchestra.objects.findings.finding import Finding, some
 from orchestra.pb import api_v1_pb2 as api
 
 # The members as each master sees them that has answered for itself, by its id.

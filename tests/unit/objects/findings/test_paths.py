@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.hosts.doctor.cluster import node_findings
+from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.pods.path_faults import Fault, Trouble, describe, faults_in
 from orchestra.pb import core
 

@@ -1,17 +1,19 @@
 """The faults of a running cluster, as pure functions of what its masters say."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.base.versions import release_in
-from orchestra.hosts.doctor.findings import Finding, some
-from orchestra.hosts.doctor.group import NEW_MACHINE_ID
-from orchestra.hosts.doctor.paths import deaf_nodes, path_findings
+from orchestra.objects.findings.finding import Finding, some
+from orchestra.objects.findings.paths import deaf_nodes, path_findings
 from orchestra.objects.pods.path_faults import Trouble
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
+NEW_MACHINE_ID: Final = (
+    "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
+    "reboot, which may change its address"
+)
 _THERE: Final = "run `orchestra doctor` as root there"
 # Maps a node condition's type and faulty status to what it means and its remedy.
 _CONDITIONS: Final = {
@@ -91,25 +93,6 @@ def _copies(nodes: Sequence[core.Node]) -> Iterator[Finding]:
                 f"nodes {some(list(names.values()))} have one machine id, so DHCP may give them one address"
             )
             yield Finding(problem, NEW_MACHINE_ID, False)
-
-
-def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """Yields a finding if the masters, the nodes and this command do not all have the same version.
-
-    `own` is this command's version, and `masters` maps each master's name to its version.
-    """
-    users = defaultdict(list)
-    for name, version in masters.items():
-        users[version].append(f"master {name}")
-    for node in nodes:
-        if version := release_in(node.status.nodeInfo.kubeletVersion):
-            users[version].append(f"node {node.metadata.name}")
-    if len(users) > 1:
-        listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(users.items()))
-        yield Finding(f"versions differ: {listed}", "finish the upgrade: `orchestra fleet upgrade`", False)
-    elif users and own not in users:
-        problem = f"this command has version {own}, and the cluster has {next(iter(users))}"
-        yield Finding(problem, "upgrade the older one", False)
 
 
 def pod_findings(waiting: Sequence[core.Pod]) -> Iterator[Finding]:

@@ -7,14 +7,14 @@ from itertools import islice
 from typing import Final
 
 from orchestra.base.errors import Forbidden, NotFound
-from orchestra.cli.resources.revisions import revisions_of
-from orchestra.cli.why.admitting import admitted
-from orchestra.cli.why.reading import Reading
+from orchestra.client.revisions import revisions_of
 from orchestra.control.controllers.plans import revisions, rolling, set_claims, stateful_sets
 from orchestra.control.controllers.plans.daemons import Daemon, node_of
 from orchestra.control.controllers.plans.pods import is_active, pod_from_template
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
+from orchestra.control.why.admitting import admitted
+from orchestra.control.why.reading import Reading
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -69,8 +69,7 @@ class Subjects:
             for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
                 for pod in subject.waiting:
                     storage.add_claim(set_claims.new_claim(source, template, pod.metadata.name))
-        options = self._reading.session.options
-        flags = [f"--{name}={value}" for name in ("context", "server") if (value := getattr(options, name))]
+        flags = self._reading.session.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
     async def _is_autoscaled(self, subject: Subject) -> bool:

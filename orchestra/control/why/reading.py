@@ -1,18 +1,19 @@
 """Reads the objects that decide where pods go, and remembers what the user may not read."""
 
-from collections.abc import Sequence
+from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final, Protocol
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
-from orchestra.cli.session import Session
-from orchestra.cli.why.storage import ListedStorage
+from orchestra.client.revisions import Lister
 from orchestra.control.scheduling.advice.model import Facts
 from orchestra.control.scheduling.advice.requests import Usages
+from orchestra.control.why.storage import ListedStorage
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, kind_of, name_of
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
+from orchestra.pb import metrics_v1_pb2 as metrics
 
 # A master gives up on a silent agent after four seconds, and then answers with the others' measurements.
 _MEASURING_SECONDS: Final = 6.0
@@ -30,13 +31,43 @@ class TooLarge(OrchestraError):
     """The cluster has more objects of a kind than the reading may list."""
 
 
+class Reader(Lister, Protocol):
+    """The calls of `Client` that a question needs. Each raises ApiError."""
+
+    async def get(self, kind: Kind, namespace: str, name: str, /) -> ApiObject: ...
+
+    async def create(self, obj: ApiObject, /, *, dry_run: bool) -> ApiObject: ...
+
+    async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]: ...
+
+    async def pod_usage(
+        self, namespace: str, /, *, labels: str = "", fields: str = "", timeout: float
+    ) -> metrics.PodsResponse: ...
+
+
+class Source(Protocol):
+    """Where a reading gets its objects: a command's session, or a master's own store."""
+
+    @property
+    def client(self) -> Reader: ...
+
+    @property
+    def cluster_flags(self) -> list[str]:
+        """The flags with which an advised command reaches the same cluster."""
+        ...
+
+    async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
+        """Runs requests, several at a time if it can."""
+        ...
+
+
 class Reading:
-    """What one command has read of the cluster.
+    """What one question has read of the cluster.
 
     The objects of `manifests` count as if they were applied. With a `limit`, a longer list raises TooLarge.
     """
 
-    def __init__(self, session: Session, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
+    def __init__(self, session: Source, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
         self.session = session
         self.manifests = manifests
         # Sentences that qualify the answer, each once.
