@@ -30,6 +30,7 @@ from scripts.programs import (
     GO_PROGRAMS,
     JUDGES,
     NAMES,
+    PAGE_TOOLS,
     PINNED,
     ROOT,
     TOOLS,
@@ -292,8 +293,9 @@ def _kopf() -> None:
     _make(folder.name, [source], install)
 
 
-def _grpc_js() -> None:
-    sources, folder = list((JUDGES / "node").glob("*.json")), TOOLS / "grpc-js"
+def _from_npm(name: str, package: Path) -> None:
+    """Installs what the lock file in the folder `package` names."""
+    sources, folder = list(package.glob("package*.json")), TOOLS / name
 
     def install() -> None:
         if not shutil.which("npm"):
@@ -306,7 +308,7 @@ def _grpc_js() -> None:
         _run("npm", "ci", "--prefix", folder, "--ignore-scripts", "--no-audit", "--no-fund", env=environment)
 
     _provide("node")
-    _make("grpc-js", sources, install)
+    _make(name, sources, install)
 
 
 def _debian_root() -> None:
@@ -361,7 +363,8 @@ def main() -> int:
     steps += [_gateway_suite] * ("gateway-suite" in names)
     steps += [_cert_manager] * ("cert-manager" in names)
     steps += [_kopf] * ("kopf" in names)
-    steps += [_grpc_js] * ("grpc-js" in names)
+    steps += [partial(_from_npm, "grpc-js", JUDGES / "node")] * ("grpc-js" in names)
+    steps += [partial(_from_npm, "page-tools", PAGE_TOOLS)] * ("page-tools" in names)
     steps += [_debian_root] * ("debian-root" in names)
     TOOLS.mkdir(parents=True, exist_ok=True)
     status = 0

@@ -9,6 +9,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
 JUDGES = ROOT / "tests" / "judges"
+# The checkers, the bundler and the libraries of the dashboard's page.
+PAGE_TOOLS = ROOT / "scripts" / "page_tools"
 
 # For each group of Debian's packages: the programs that are looked for, and the package of each.
 DEBIAN = {
@@ -17,6 +19,7 @@ DEBIAN = {
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy"},
+    "browser": {"chromium": "chromium"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},
@@ -94,6 +97,7 @@ NAMES = [
     *GO_PROGRAMS,
     *PINNED,
     "grpc-js",
+    "page-tools",
     "debian-root",
     "kopf",
     "cert-manager",

@@ -7,7 +7,7 @@ real state machine and an address of the node's range. It is gone as soon as it 
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
@@ -24,11 +24,13 @@ from orchestra.objects.pods.service_accounts import account_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.loads.reporter import LoadReporter
 from orchestra_agent.loads.simulated import Load, SimulatedSampler, idle
 from orchestra_agent.node import facts as node
+from orchestra_agent.node.readings import named_reading
 from orchestra_agent.shared_orders import Bookmark
 from orchestra_agent.simulated_pods import SimulatedPods
 
@@ -254,7 +256,21 @@ class SimulatedAgent:
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Nothing to do: there are no containers, and callers time out."""
+        """Answers the history's question, as a real agent does. For all else callers time out."""
+        if order.measure.detail == metrics.READINGS:
+            stub.PushUsage(
+                wire.UsageReport(id=order.measure.id, readings=self._readings()), timeout=_TOKEN_SECONDS
+            )
+
+    def _readings(self) -> Iterator[metrics.Reading]:
+        for uid in self.pods.running:
+            pod = core.Pod.FromString(self.pods.manifests[uid])
+            reading, loads = named_reading(pod), [self.load(pod, each.name) for each in pod.spec.containers]
+            reading.cores, reading.memory_bytes = (
+                sum(it[0] for it in loads) / 1000,
+                sum(it[1] for it in loads),
+            )
+            yield reading
 
 
 async def run_simulated(

@@ -76,6 +76,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     ),
     "auth": ("verbs.auth", _ACCESS, "Show who you are, and what you may do"),
     "cluster": ("verbs.cluster", _ACCESS, "Close an open cluster, and replace its keys"),
+    "dashboard": ("verbs.dashboard", _TROUBLE, "See the cluster in a browser, with its last 24 hours"),
     "doctor": ("verbs.doctor", _TROUBLE, "Find faults of this machine and of the cluster, with remedies"),
     "why": ("verbs.why", _TROUBLE, "Explain where a pod goes, or why it gets no node and what would help"),
     "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether network policies let a connection pass"),

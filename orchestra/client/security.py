@@ -44,6 +44,16 @@ class SecurityCalls:
         answer: pb.UserInfo = await self._ask("Reviews/WhoAmI", pb.WhoAmIRequest())
         return answer
 
+    async def create_session(self, ttl_seconds: int = 0) -> pb.CreateSessionResponse:
+        """Returns a code with which a browser signs in to the dashboard as this user. 0 means 12 hours."""
+        request = pb.CreateSessionRequest(ttl_seconds=ttl_seconds)
+        answer: pb.CreateSessionResponse = await self._ask("Reviews/CreateSession", request, write=True)
+        return answer
+
+    async def end_session(self, id_: str, *, timeout: float | None = None) -> None:
+        """Ends one of this user's sessions in the dashboard, if it still has it."""
+        await self._ask("Reviews/EndSession", pb.EndSessionRequest(id=id_), timeout=timeout)
+
     async def can_i(
         self, verb: str, resource: str, namespace: str = "", name: str = "", *, subresource: str = ""
     ) -> bool:

@@ -229,7 +229,8 @@ class LeaderRunner:
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
     rebalancing. cluster: the id of the store's cluster, which a restore changes. ends_planned_stop: see
     PlannedStop.ends.
-    members: the masters' group, if they have one. set_cold: see Backend.set_cold.
+    members: the masters' group, if they have one. set_cold: see Backend.set_cold. standby: runs while
+    this master does not lead.
     """
 
     def __init__(
@@ -250,7 +251,9 @@ class LeaderRunner:
         ends_planned_stop: Callable[[], bool] = lambda: False,
         members: Members | None = None,
         set_cold: Callable[[bool], None] = lambda cold: None,
+        standby: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._standby = standby
         self._members = members
         self._set_cold = set_cold
         self._election = election
@@ -308,8 +311,12 @@ class LeaderRunner:
                 plane.warm(supervisor)
                 supervisor.start("warming", partial(self._note_warmth, plane))
                 supervisor.forget("warming")
+                if self._standby is not None:
+                    supervisor.start("standby", self._standby)
                 await first_of(asyncio.wait((winning,)), plane.is_worn.wait())
                 if has_won := winning.done():
+                    if self._standby is not None:
+                        supervisor.cancel("standby")
                     await self._run_term(plane, supervisor, winning.result())
         finally:
             plane.stop()

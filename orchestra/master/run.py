@@ -33,7 +33,8 @@ from orchestra.images.registry.disk import FOLDER
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.backend import StoreBackend
-from orchestra.master.control_plane import LeaderRunner
+from orchestra.master.control_plane import ControlPlane, LeaderRunner
+from orchestra.master.insight import masters_of
 from orchestra.master.maintenance import start_maintenance
 from orchestra.master.network import MasterNetwork
 from orchestra.master.parts import MasterParts
@@ -165,7 +166,9 @@ async def assemble(
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
-        objects, secrets = await start_access(backend, settings, supervisor, clock, is_first=is_first)
+        objects, secrets, changes = await start_access(
+            backend, settings, supervisor, clock, is_first=is_first
+        )
         election, gate = backend.election, backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
         info = MasterInfo(
@@ -210,6 +213,12 @@ async def assemble(
             backend.lead(tasks, recorder, server.backups)
             tasks.start("encryption", secrets.reseal)
 
+        def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
+            start_maintenance(backend, lambda: live.value.maintenance, plane, tasks)
+            masters = masters_of(backend, settings)
+            tasks.start("insight", partial(server.insight.lead, plane.hub, masters, settings.history_seconds))
+
+        supervisor.start("changes", partial(changes.run, server.insight.tell))
         runner = LeaderRunner(
             election,
             objects,
@@ -225,7 +234,8 @@ async def assemble(
             leader_tasks=lead,
             cluster=backend.cluster_id,
             ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
-            maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
+            maintenance=maintain,
+            standby=partial(server.insight.follow, election.changed),
             members=backend.members,
             set_cold=backend.set_cold,
         )

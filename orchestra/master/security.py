@@ -12,8 +12,10 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
+from orchestra.control.insight.history.changes import Changes
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
+from orchestra.objects.kinds import SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access import trust as trusts
 from orchestra.security.access.audit import AuditLog
@@ -87,15 +89,16 @@ async def start_access(
     clock: Clock,
     *,
     is_first: bool = True,
-) -> tuple[ObjectStore, SealedStore]:
-    """Connects the gate to the store. Returns the API's objects, and the store below them.
+) -> tuple[ObjectStore, SealedStore, Changes]:
+    """Connects the gate to the store. Returns the API's objects, the store below them, and their Changes.
 
     Only a master's first process confirms the cluster's keys, and writes the audit log.
     Raises: OrchestraError.
     """
     gate, keys = backend.gate, backend.gate.keys
     sealed = SealedStore(backend.store, keys)
-    plugins = (*for_the_api(), *caller_plugins(gate, sealed))
+    changes = Changes(clock, lambda kind: kind is SECRET or sealed.encrypts(kind))
+    plugins = (*for_the_api(), *caller_plugins(gate, sealed), changes)
     objects = ObjectStore(
         sealed,
         clock=clock,
@@ -117,7 +120,7 @@ async def start_access(
     supervisor.start("roles", policy.run)
     supervisor.start("streams", gate.run)
     if not is_first:
-        return objects, sealed
+        return objects, sealed, changes
     supervisor.start("keys", records.maintain)
     supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
@@ -129,4 +132,4 @@ async def start_access(
         log.warning("--insecure is only for a new cluster: this one stays secure")
     if keys.path is None and keys.is_secure:
         log.info("this master has no --key-file: a cluster that begins so keeps its keys in etcd")
-    return objects, sealed
+    return objects, sealed, changes

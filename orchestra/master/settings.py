@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 PROGRESS_SECONDS = 600.0
 # A cluster with fewer nodes leaves most of one core idle.
 SPLIT_NODES = 250
+HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
 
@@ -96,6 +97,8 @@ class MasterSettings:
     processes: int = 0
     # The master is one process until the cluster has this many nodes.
     split_nodes: int = SPLIT_NODES
+    # How often the leader samples what pods and nodes use, or 0 for never.
+    history_seconds: float = HISTORY_SECONDS
 
     def api_address(self, port: int) -> str:
         """The API address for other machines, "" if it is not known. port: the API server's."""

@@ -1,10 +1,10 @@
-"""Sends each HTTP request on a master's port to the image registry or to the REST API."""
+"""Sends each HTTP request on a master's port to the image registry, the dashboard or the REST API."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import load
-from orchestra.aio.rpc.web import Reply, Request
+from orchestra.aio.rpc.web import Reply, Request, Web
 from orchestra.api.grpc.server import ApiServer
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
@@ -30,12 +30,30 @@ class WebDoors:
         self._registry = registry
         self._server = server
         self._rest: RestApi | None = None
+        self._dashboard: Web | None = None
 
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request that is no gRPC call."""
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
+        if request.target.startswith("/dashboard"):
+            return await (self._dashboard or await self._open_dashboard())(request)
+        if (
+            request.target == "/"
+            and "text/html" in request.header("accept")
+            and not request.header("authorization")
+        ):
+            return Reply(302, (("location", "dashboard/"),))
+        return await self._answer_rest(request)
+
+    async def _answer_rest(self, request: Request) -> Reply | None:
         return await (self._rest or await self._open_rest()).answer(request)
+
+    async def _open_dashboard(self) -> Web:
+        door = await load("orchestra.api.rest.dashboard.door")
+        answer: Web = door.Dashboard(self._answer_rest, self._backend.gate).answer
+        self._dashboard = answer
+        return answer
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds the metrics of the REST API, if it has been used."""

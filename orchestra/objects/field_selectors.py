@@ -55,6 +55,29 @@ class FieldRequirement:
 
 
 @dataclass(frozen=True, slots=True)
+class NameWindow(FieldRequirement):
+    """Requires a name that contains `value`, and a key in a range. No selector's text has this form.
+
+    A key is NAMESPACE/NAME, or the name alone. It counts as negated, because it gives the name no one value.
+    """
+
+    path: str = "metadata.name"
+    value: str = ""
+    negated: bool = True
+    after: str = ""
+    # "" stands for no end.
+    up_to: str = ""
+
+    def matches(self, obj: Any) -> bool:
+        name, namespace = obj.metadata.name, obj.metadata.namespace
+        key = f"{namespace}/{name}" if namespace else name
+        return self.value in name and self.after < key and (not self.up_to or key <= self.up_to)
+
+    def __str__(self) -> str:
+        return f"{self.path}~{self.value!r}({self.after!r}..{self.up_to!r}]"
+
+
+@dataclass(frozen=True, slots=True)
 class FieldSelector:
     """Matches objects that meet every requirement. str() is the canonical text."""
 
@@ -99,6 +122,7 @@ class FieldSelector:
         """The paths of the stored fields that decide a match, or None if something else does too."""
         kind: Any = message_type
         paths = [_reader(kind, one.path).steps for one in self.requirements]
+        paths += [("metadata", "namespace") for one in self.requirements if isinstance(one, NameWindow)]
         return paths if all(paths) else None
 
     def __str__(self) -> str:

@@ -49,7 +49,7 @@ _COLUMNS: Final = {
     for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
 }
 # It shows the network namespace that the reading thread is in.
-_INTERFACES: Final = "/proc/thread-self/net/dev"
+INTERFACES: Final = "/proc/thread-self/net/dev"
 
 
 async def counters_of(context: WorkerContext, pods: PodRegistry, *, is_brief: bool) -> list[Counters]:
@@ -79,9 +79,9 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, *, is_brief: bo
         if worker.network.is_own and not is_brief:
             # The pod may have ended meanwhile.
             with contextlib.suppress(RuntimeFailure, OSError):
-                found += interfaces(uid, await worker.network.inside(partial(read, _INTERFACES)))
+                found += interfaces(uid, await worker.network.inside(partial(read, INTERFACES)))
     if not is_brief:
-        found += interfaces("", read(_INTERFACES))
+        found += interfaces("", read(INTERFACES))
         await asyncio.to_thread(_add_details, details, await context.runtime.cgroup_folders())
     return found
 

@@ -16,6 +16,7 @@ from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, Usage
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.node.readings import Readings
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.registry import PodRegistry
 
@@ -70,6 +71,7 @@ class PodMeter:
         self.runtime = runtime
         self._clock = clock
         self._last = Reading()
+        self._readings: Readings | None = None
         self._lock = asyncio.Lock()
         # Bound: a master sends one request at a time for each detail.
         self._answers: set[asyncio.Task[None]] = set()
@@ -111,6 +113,11 @@ class PodMeter:
                 from orchestra_agent.node.metrics import agent_metrics
 
                 report.exposition = (await agent_metrics(node.settings.name, self.runtime, pods)).text()
+            elif order.detail == metrics.READINGS:
+                from orchestra_agent.node.readings import Readings
+
+                self._readings = self._readings or Readings(self, pods)
+                report.readings.extend(await self._readings.take())
             elif order.detail != metrics.RATES:
                 from orchestra_agent.node.counters import counters_of
 

@@ -19,6 +19,7 @@ from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
@@ -47,7 +48,7 @@ def _no_leader() -> Leader | None:
 
 
 class ApiServer:
-    """Objects, Logs, Streams, Metrics, Images, Cluster, Agents, Backups, health and reflection.
+    """Objects, Logs, Streams, Metrics, Insight, Images, Cluster, Agents, Backups, health and reflection.
 
     It runs as long as the process, whether this master leads or not; serve_agents() and stop_agents() follow
     its leadership.
@@ -99,6 +100,8 @@ class ApiServer:
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         self.usage = Usage(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
+        self.insight = Insight(objects, self.usage, self._forwarding)
+        add(INSIGHT, self.insight)
         add(
             services["Cluster"],
             ClusterService(objects, self._agents, self._forwarding, info, leader, members),

@@ -88,7 +88,10 @@ class Usage:
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         session = session_of(hub, node)
-        if request.detail == metrics.HEALTH or request.detail not in metrics.Detail.values():
+        if (
+            request.detail in (metrics.HEALTH, metrics.READINGS)
+            or request.detail not in metrics.Detail.values()
+        ):
             return metrics.NodeStats()
         report = await hub.usage_queries.ask(session, request.detail)
         if report is None:

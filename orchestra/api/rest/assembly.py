@@ -7,6 +7,7 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
+from orchestra.api.rest.insight import add_insight
 from orchestra.api.rest.monitoring.assembly import add_monitoring
 from orchestra.api.rest.openapi import add_openapi
 from orchestra.api.rest.pods.assembly import add_pod_streams
@@ -43,4 +44,5 @@ def rest_api(
         add_tokens(routes, objects, gate)
     add_pod_streams(routes, objects, server.pod_streams)
     add_monitoring(routes, objects, server.usage, server.pod_streams)
+    add_insight(routes, server.insight)
     return api

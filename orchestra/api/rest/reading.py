@@ -8,7 +8,7 @@ from orchestra.api.rest.calls import Call
 from orchestra.api.rest.showing import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
-from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.field_selectors import FieldSelector, NameWindow, parse_field_selector
 from orchestra.objects.selectable_fields import check_selectable
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore
@@ -27,6 +27,10 @@ def selection(call: Call) -> dict[str, Any]:
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
     labels, fields = selectors(resource.stored, call.query.text("labelSelector"), text)
+    part, after, up_to = (call.query.text(name) for name in ("nameContains", "keyAfter", "keyUpTo"))
+    if part or after or up_to:
+        window = NameWindow(value=part, after=after, up_to=up_to)
+        fields = FieldSelector((*(fields.requirements if fields else ()), window))
     return {"labels": labels, "fields": fields}
 
 

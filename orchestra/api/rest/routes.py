@@ -25,6 +25,9 @@ class Page(NamedTuple):
 
     handler: Handler
     is_public: bool = False
+    # Every user may ask for it, because its handler checks the rights itself.
+    checks_rights: bool = False
+    is_stream: bool = False
 
 
 class Routes:
@@ -52,9 +55,9 @@ class Routes:
         """Adds routes that do not follow from a stored kind, such as `pods/log` or `tokenreviews`."""
         self._added.update(((route.api_version, route.name), route) for route in routes)
 
-    def add_page(self, path: str, handler: Handler, *, is_public: bool = False) -> None:
-        """Adds the handler of a path. If the path ends with "/*", it answers everything below it."""
-        self._pages[path] = Page(handler, is_public)
+    def add_page(self, path: str, handler: Handler, **traits: bool) -> None:
+        """Adds a Page. If the path ends with "/*", it answers everything below it."""
+        self._pages[path] = Page(handler, **traits)
 
     def find(self, group: str, version: str, plural: str, subresource: str) -> Route | None:
         """Returns the route of a resource or a subresource, or None if the server has none."""

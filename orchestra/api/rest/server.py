@@ -29,7 +29,9 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import Kind
+from orchestra.security.access.calls import Describe, any_user
 from orchestra.security.access.gate import Gate
+from orchestra.security.access.sessions import Sessions
 from orchestra.security.access.web import WebContext, is_from_browser
 from orchestra.security.auth.flows.classes import FlowClass
 from orchestra.security.auth.model import Attributes, User
@@ -92,7 +94,7 @@ class RestApi:
     def end_watches(self) -> None:
         """Ends the watches of a master that is out of touch, because they would miss changes."""
         for task, call in self._streams.items():
-            if call.target.verb == "watch":
+            if call.target.verb == "watch" or not call.target.plural:
                 task.cancel(_ENDED)
 
     def stop(self) -> None:
@@ -119,10 +121,13 @@ class RestApi:
     async def _admitted(self, call: Call, context: WebContext) -> Reply | None:
         """Runs the request's handler, if its caller may."""
         target, gate = call.target, self._gate
+        rights: Describe = _rights
         if target.plural:
             handler, is_stream = self._route(call)
         else:
-            page, is_stream = self._routes.page(target.path), False
+            page = self._routes.page(target.path)
+            is_stream = page is not None and page.is_stream
+            rights = any_user if page is not None and page.checks_rights else rights
             handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
             if page is not None and page.is_public:
                 if gate is not None:
@@ -132,7 +137,7 @@ class RestApi:
         if gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
-            _check_stranger(gate, call.request)
+            await _check_stranger(gate, call.request, context.token)
         if problem := self._problem() or (
             "the master is stopping" if is_stream and self._is_stopping else ""
         ):
@@ -162,7 +167,7 @@ class RestApi:
         if gate is None:
             return await run(call)
         classify = partial(_classify, gate, call)
-        return await context.guarded(gate, _rights, run, call, is_stream=is_stream, classify=classify)
+        return await context.guarded(gate, rights, run, call, is_stream=is_stream, classify=classify)
 
     def _route(self, call: Call) -> tuple[Handler, bool]:
         """Finds the handler of a request about a resource, and whether it is a stream."""
@@ -202,7 +207,7 @@ class RestApi:
             None if isinstance(error, ConnectionError) and request.has_begun else _api_error(request, error)
         )
         if known is not None and not request.has_begun:
-            return _status(request, known, call.target.group if call else "")
+            return error_reply(request, known, call.target.group if call else "")
         # A watch may end anywhere: its client begins another. Nothing else may pass for a whole response.
         if call is None or call.target.verb != "watch":
             request.abort()
@@ -233,7 +238,7 @@ def _warning_of(call: Call) -> str:
     return call.resource.warning if hasattr(call, "route") and call.route.resource else ""
 
 
-def _check_stranger(gate: Gate, request: Request) -> None:
+async def _check_stranger(gate: Gate, request: Request, token: str) -> None:
     """Refuses a request without credentials, unless the cluster is open.
 
     Coming from the master's own machine counts for nothing here: any program that fetches a URL for others
@@ -243,7 +248,9 @@ def _check_stranger(gate: Gate, request: Request) -> None:
         error = Unauthorized(_NO_CREDENTIALS)
         gate.refused(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
-    if is_from_browser(request):
+    if is_from_browser(request) and not await Sessions(gate.records).is_open(token):
+        if token:
+            raise Unauthorized("the token is not that of a session: run `orchestra dashboard`")
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
 
 
@@ -293,7 +300,7 @@ async def _not_allowed(call: Call) -> Reply:
 def _elsewhere(call: Call, problem: str) -> Reply:
     """Refuses a request. Its client tries again on a new connection, which may reach another master."""
     error = Unavailable(f"nothing was done: {problem}", retry_after_ms=1000, not_done=True)
-    reply = _status(call.request, error)
+    reply = error_reply(call.request, error)
     return reply._replace(headers=(*reply.headers, CLOSE))
 
 
@@ -314,7 +321,8 @@ def _api_error(request: Request, error: Exception) -> ApiError:
     return InternalError("Internal error occurred: see the master's log")
 
 
-def _status(request: Request, error: ApiError, group: str = "") -> Reply:
+def error_reply(request: Request, error: ApiError, group: str = "") -> Reply:
+    """Returns the response with an error as a Status, in the form that the client prefers."""
     status = failure(error, group)
     try:
         form = formats.negotiate(request.header("accept"))

@@ -60,7 +60,7 @@ class Watching:
             **selection(call),
         ) as watch:
             if "websocket" in call.request.header("upgrade").lower():
-                await _over_websocket(
+                await over_websocket(
                     call.request, showing.form, lambda send: events.send(watch, send, seconds)
                 )
                 return
@@ -177,7 +177,8 @@ async def _write(request: Request, pieces: Iterable[bytes]) -> None:
         await request.write(chunk, SILENCE_SECONDS)
 
 
-async def _over_websocket(request: Request, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
+async def over_websocket(request: Request, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
+    """Accepts a WebSocket, and has `run` send on it until either side ends."""
     offered = [
         each for each in request.values("sec-websocket-protocol") if not each.startswith(TOKEN_PROTOCOL)
     ]

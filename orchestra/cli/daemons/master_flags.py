@@ -11,7 +11,14 @@ from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.daemons.etcd_flags import etcd_of
 from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
-from orchestra.master.settings import PROGRESS_SECONDS, SPLIT_NODES, MasterSettings, host_of, is_wildcard
+from orchestra.master.settings import (
+    HISTORY_SECONDS,
+    PROGRESS_SECONDS,
+    SPLIT_NODES,
+    MasterSettings,
+    host_of,
+    is_wildcard,
+)
 from orchestra.objects.names import dns_subdomain
 from orchestra.store.kv.etcd_access import EtcdAccess
 
@@ -101,6 +108,12 @@ FLAGS = (
         default="auto",
         check=lambda text: _processes(text),  # noqa: PLW0108 - it is defined below
     ),
+    Flag(
+        "history-interval",
+        "How often the leader samples what pods and nodes use, for the dashboard's plots; 0: never.",
+        shape="duration",
+        default=HISTORY_SECONDS,
+    ),
     *network_flags.FLAGS,
     *acme_flags.FLAGS,
     METRICS_LISTEN,
@@ -164,7 +177,10 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         backups=backup_flags.backups_of(options),
         processes=_processes(options.processes),
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
+        history_seconds=options.history_interval,
     )
+    if 0 < settings.history_seconds < 1 or settings.history_seconds > 300:
+        raise UsageError("--history-interval must be 0, or between 1s and 5m")
     if etcd and settings.processes > 1:
         raise UsageError(
             f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"

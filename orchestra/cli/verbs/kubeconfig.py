@@ -12,22 +12,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from orchestra.aio.rpc.channel import check_address
-from orchestra.base.addresses import CLUSTER_NAME, is_loopback
-from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
+from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.kubeconfig.files import Entries, default_path, merge_into, merged
 from orchestra.cli.kubeconfig.plugin import API_VERSION, PortTaken, ask_forwarder
 from orchestra.cli.kubeconfig.profiles import FOLDER, HOST, Profile, load_profile
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.master_addresses import masters_of
 from orchestra.client.context_writing import write_file
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER, read_text
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb.trust_v1_pb2 import Credential
-from orchestra.security.auth.model import SUPERUSERS, UNSECURED
+from orchestra.security.auth.model import LOCAL_PREFIX, SUPERUSERS, UNSECURED
 from orchestra.security.auth.tokens import token_id
 
-_OWNER: Final = "system:local:"
 # Below the ports of Services, of containers and of outgoing connections.
 _PORTS: Final = range(16_000, 18_000)
 
@@ -38,16 +37,16 @@ async def write_kubeconfig(session: Session) -> int:
     options, credentials = session.options, session.credentials
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
-    user, masters = (await session.client.whoami()).name, await _masters(session)
+    user, masters = (await session.client.whoami()).name, await masters_of(session)
     name, namespace = _name_and_namespace(session)
     is_open, is_direct = user == UNSECURED.name, options.direct or len(masters) == 1
     authorities = b"" if is_open else await session.client.authorities()
-    is_owner = user.startswith(_OWNER)
+    is_owner = user.startswith(LOCAL_PREFIX)
     if is_open:
         # Clients refuse a plugin that gives them nothing.
         profile = Profile(masters, token="open")
     elif is_owner:
-        user = f"kubectl-{user.removeprefix(_OWNER)}@{socket.gethostname()}"
+        user = f"kubectl-{user.removeprefix(LOCAL_PREFIX)}@{socket.gethostname()}"
         profile = Profile(masters, token=await _owners_token(session, user))
     else:
         token = read_text(credentials.token_file) if credentials.token_file else credentials.token
@@ -75,25 +74,6 @@ async def write_kubeconfig(session: Session) -> int:
     for remark in remarks:
         session.say(remark)
     return 0
-
-
-async def _masters(session: Session) -> list[str]:
-    """Returns the addresses that are named, and if that is only one, those of the other masters too."""
-    named = [
-        check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
-    ]
-    found = [each for each in named if not each.startswith("unix:")]
-    if len(found) < 2 and not session.options.master:
-        # Most users may not list the masters, and those on etcd are no members.
-        with contextlib.suppress(Forbidden, NotSupported):
-            members = [each.api_address for each in (await session.client.members()).members]
-            if len(members) > 1 or not found:
-                is_here = all(map(is_loopback, named))
-                reached = [each for each in members if each and (is_here or not is_loopback(each))]
-                found += [each for each in reached if not each.startswith("unix:")]
-    if not found:
-        raise UsageError("Kubernetes' clients need a TCP port: name a master's with --master HOST:PORT")
-    return list(dict.fromkeys(found))
 
 
 def _name_and_namespace(session: Session) -> tuple[str, str]:

@@ -18,6 +18,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.config import DEFAULT_NAMESPACE, settle
 from orchestra.cli.daemons import acme_flags, network_flags
+from orchestra.cli.dashboard import sign_in_link
 from orchestra.cli.flags import (
     FILENAME,
     IMAGES,
@@ -293,9 +294,11 @@ async def _print_state(client: "Client", cluster: LocalCluster, by_name: Sequenc
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
-    print("\n".join([*by_name, *how_to_reach(cluster.server, cluster.data_dir, os.environ)]))
-    # It names the server unless no context or variable can lead elsewhere.
     first = cluster.server.partition(",")[0]
+    link = sign_in_link(f"http://{first}/dashboard/", (await client.create_session()).code)
+    reach = how_to_reach(cluster.server, cluster.data_dir, os.environ)
+    print("\n".join([*by_name, f"to see it in a browser: {link}", *reach]))
+    # It names the server unless no context or variable can lead elsewhere.
     flag = f" --server={first}" * (settle().server_named or first != DEFAULT_SERVER)
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
 

@@ -1,5 +1,6 @@
 """Records the last scheduled backup in the store, so that the next leader goes on from there."""
 
+import contextlib
 import json
 import re
 import secrets
@@ -45,6 +46,16 @@ async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -
     progress = Progress(cluster, secrets.token_hex(6))
     await save_progress(store, progress, guards)
     return progress
+
+
+async def last_taken(store: Store, cluster: str) -> int:
+    """Returns the time of the last good backup by this master's own copy of the store, or 0."""
+    for kv in (await store.range(Range(KEY, serializable=True))).kvs:
+        # The leader replaces a record that cannot be read, and warns of it.
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            fields = json.loads(kv.value)
+            return int(fields["taken"]) if fields["cluster"] == cluster else 0
+    return 0
 
 
 async def save_progress(store: Store, progress: Progress, guards: Sequence[Compare]) -> None:

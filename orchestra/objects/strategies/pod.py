@@ -165,7 +165,7 @@ class PodStrategy(Strategy[core.Pod]):
         return template_warnings(obj, "")
 
     def row(self, obj: core.Pod, now_ns: int) -> list[str]:
-        status, ready, restarts, last = _summary(obj)
+        status, ready, restarts, last = summary_of(obj)
         total = len(obj.spec.containers) + sum(map(_is_sidecar, obj.spec.initContainers))
         restarted = str(restarts)
         if restarts and last:
@@ -278,7 +278,7 @@ def _describe_conditions(out: "Description", pod: core.Pod) -> None:
             out.line(f"{condition.type} \t{condition.status} ", 1)
 
 
-def _summary(pod: core.Pod) -> tuple[str, int, int, int]:
+def summary_of(pod: core.Pod) -> tuple[str, int, int, int]:
     """STATUS, ready containers, restarts, and the time of the last restart.
 
     Source: Kubernetes' printPod (pkg/printers/internalversion).

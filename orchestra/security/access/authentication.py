@@ -119,6 +119,8 @@ class Authenticator:
         name = identity.user.name
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
+        if (own := self.caches[0].by_id.get(identity.credential)) is not None and own.HasField("session"):
+            raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
         command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
         raise Unauthorized(
             f'the credentials of "{name}" expired at {when}: get new ones with `orchestra {command}`'
@@ -131,6 +133,10 @@ class Authenticator:
         found = self.caches[0].by_id.get(id_)
         if found is None or not hmac.compare_digest(found.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW}")
+        if found.HasField("session") and not found.session.has_begun:
+            raise UnknownCredential("this is the code of a link to the dashboard, and no token")
+        if found.name == UNSECURED.name and self._keys.is_secure:
+            raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
         return _identity(found)._replace(audiences=_shared(API_AUDIENCES, audiences))
 
     def _of_certificate(self, certificate: bytes, signer: bytes) -> Identity:

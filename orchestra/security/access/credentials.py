@@ -48,12 +48,12 @@ class Credentials:
 
         def plan() -> CredentialChange:
             before = self.named(Credential.USER, new.name) if new.type == Credential.USER else []
-            if any(not 0 < each.expires_seconds <= now for each in before):
+            if any(not (0 < each.expires_seconds <= now or each.HasField("session")) for each in before):
                 raise AlreadyExists(
                     f'user "{new.name}" has credentials already: end them first with '
                     f"`orchestra user revoke {new.name}`"
                 )
-            return self._with_room(new, [*before, *(each for each in self._stale(now) if each not in before)])
+            return self.with_room(new, [*before, *(each for each in self._stale(now) if each not in before)])
 
         await records.change_credentials(plan)
         return new, token
@@ -72,7 +72,7 @@ class Credentials:
         def plan() -> CredentialChange:
             old = self._records.by_id.get(new.id)
             if old is None:
-                return self._with_room(new, self._stale(now))
+                return self.with_room(new, self._stale(now))
             if (old.type, old.name, set(old.groups)) != (new.type, new.name, set(new.groups)):
                 raise AlreadyExists("this key is in use with another name or other groups: make a new one")
             return [new] * (old.expires_seconds < new.expires_seconds), ()
@@ -83,7 +83,8 @@ class Credentials:
     def _stale(self, now: int) -> list[Credential]:
         return [c for c in self._records.by_id.values() if 0 < c.expires_seconds < now - _KEPT_SECONDS]
 
-    def _with_room(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
+    def with_room(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
+        """Returns the change that adds a credential and removes others, if the cluster has room for it."""
         records = self._records
         if new.id in records.by_id or new.public_key in records.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
@@ -120,7 +121,7 @@ class Credentials:
                     f"one, run `orchestra revoke node/{name}`"
                 )
             # An administrator's agent may share a name for a while: the sessions decide who keeps it.
-            written, removed = self._with_room(new, before if token else ())
+            written, removed = self.with_room(new, before if token else ())
             return [*written, *used], removed
 
         await self._records.change_credentials(plan)

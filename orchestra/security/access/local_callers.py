@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc.contract import Origin
 from orchestra.base.local_sockets import other_end
-from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, User
+from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]
 _DESCRIPTORS_IN_LOOP: Final = 128
@@ -138,4 +138,4 @@ def _user(uid: int) -> User:
         name = pwd.getpwuid(uid).pw_name
     except KeyError:
         name = str(uid)
-    return User(f"system:local:{name}", (SUPERUSERS, AUTHENTICATED))
+    return User(LOCAL_PREFIX + name, (SUPERUSERS, AUTHENTICATED))

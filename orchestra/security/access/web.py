@@ -50,6 +50,11 @@ class WebContext:
         )
 
     @property
+    def token(self) -> str:
+        """The bearer token that the request shows, or ""."""
+        return str(dict(self._metadata).get(AUTHORIZATION, "")).partition(" ")[2].strip()
+
+    @property
     def warnings(self) -> list[str]:
         """What the caller is to be warned of."""
         return [cast("bytes", text).decode() for key, text in self._trailing if key == WARNING]

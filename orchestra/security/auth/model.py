@@ -14,6 +14,7 @@ SERVICE_ACCOUNTS: Final = "system:serviceaccounts"
 
 NODE_PREFIX: Final = "system:node:"
 MASTER_PREFIX: Final = "system:master:"
+LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
 # The API group, in roles, of what only Orchestra has: members, snapshots, credentials, keys of etcd's API.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.outlines import outline_of
 from orchestra.store.informer.single import Handler, Informer, Report, log_unreadable
 from orchestra.store.objects import ObjectStore
@@ -34,6 +34,10 @@ class Informers:
             )
             self._start(informer)
         return informer
+
+    def find(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+        """Returns a cached object, or None if there is none."""
+        return self.of(kind).get(namespace, name)
 
     def of_all(
         self, wanted: Callable[[Kind], bool], handler: Handler, parts: int = ALL_PARTS

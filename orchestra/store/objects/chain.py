@@ -37,6 +37,7 @@ _LARGE_BYTES: Final = 16 << 10
 class _Chosen(NamedTuple):
     mutating: Sequence[Plugin]
     admitting: Sequence[Plugin]
+    told: Sequence[Plugin]
 
 
 class Chain:
@@ -68,6 +69,7 @@ class Chain:
             return _Chosen(
                 [each for each in wanting if type(each).mutate is not Plugin.mutate],
                 [each for each in wanting if type(each).admit is not Plugin.admit],
+                [each for each in wanting if type(each).stored is not Plugin.stored],
             )
 
         self._chosen = chosen
@@ -148,7 +150,11 @@ class Chain:
             if not await self._store.holds(request.assumed):
                 raise Outdated
             raise error
-        return await request.commit(self._committer, kv)
+        written = await request.commit(self._committer, kv)
+        if plugins.told and isinstance(written, Written) and not request.dry_run:
+            for plugin in plugins.told:
+                plugin.stored(request, written.obj)
+        return written
 
     async def _long_step(self, request: Write, step: Callable[[Write], None]) -> None:
         # A NetworkPolicy may have thousands of blocks, which are slow to parse.

@@ -66,6 +66,11 @@ def serve_web_clients(context: ssl.SSLContext) -> None:
 @lru_cache(maxsize=1024)
 def client_context(tls: Tls) -> ssl.SSLContext:
     """For a client's connections. Raises: UsageError for certificates that cannot be used."""
+    return new_client_context(tls)
+
+
+def new_client_context(tls: Tls) -> ssl.SSLContext:
+    """Returns a context as `client_context` does, which its caller may change."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, tls)
     if tls.authorities or tls.server_name:
         _load_authorities(context, tls.authorities)

@@ -76,7 +76,8 @@ class AccessService:
 
     async def ListCredentials(self, request: pb.ListCredentialsRequest, context: Context) -> pb.Credentials:
         await self._records.ready()
-        return pb.Credentials(items=map(_shown, self._records.by_id.values()))
+        lasting = (each for each in self._records.by_id.values() if not each.HasField("session"))
+        return pb.Credentials(items=map(_shown, lasting))
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
         await self._records.ready()

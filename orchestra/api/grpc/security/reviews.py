@@ -1,4 +1,4 @@
-"""The Reviews service: tells callers who they are and what they may do."""
+"""The Reviews service: tells callers who they are and what they may do, and signs their browsers in."""
 
 from typing import Any
 
@@ -8,7 +8,9 @@ from orchestra.base.errors import BadRequest
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
+from orchestra.security.access.sessions import Sessions
 from orchestra.security.auth.model import Attributes, User
+from orchestra.security.auth.tokens import token_id
 
 
 class ReviewsService:
@@ -63,3 +65,11 @@ class ReviewsService:
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> Any:
         await self._gate.records.ready()
         return self._gate.keys.certificate()
+
+    async def CreateSession(self, request: pb.CreateSessionRequest, context: Context) -> Any:
+        code = await Sessions(self._gate.records).offer(CALLER.get(), request.ttl_seconds)
+        return pb.CreateSessionResponse(id=token_id(code), code=code)
+
+    async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> Any:
+        await Sessions(self._gate.records).end(request.id, CALLER.get().user.name)
+        return pb.EndSessionResponse()

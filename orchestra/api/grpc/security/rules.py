@@ -73,6 +73,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "Pods": _usage("pods"),
         "Stats": _for_name(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
+    # An answer leaves out what its caller may not read, and the last two check for a master.
+    "insight.v1.Insight": dict.fromkeys(("Overview", "Why", "History", "CopyHistory", "AddMarks"), any_user),
     "images.v1.Images": {
         method: _for_name(Attributes(verb, "", "nodes", subresource="images"), "node")
         for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))
@@ -109,6 +111,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     },
     "access.v1.Reviews": {
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
+        **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access,
         "ReviewToken": always(Attributes("create", "authentication.k8s.io", "tokenreviews")),
     },

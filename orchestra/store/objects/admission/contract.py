@@ -121,3 +121,6 @@ class Plugin:
 
     async def admit(self, request: Request) -> None:
         """Checks the valid object as it will be stored, and adds what it claims."""
+
+    def stored(self, request: Request, obj: ApiObject) -> None:
+        """Hears that the write has been stored as `obj`. It must neither wait nor raise."""

@@ -1,0 +1,136 @@
+"""The service Insight for both doors: the leader answers, and the others forward and copy its history."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.aio.waiting import first_of
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.usage import Usage
+from orchestra.base.errors import ApiError, Forbidden, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.insight.board import Masters
+from orchestra.control.insight.history.answers import look_back
+from orchestra.control.insight.history.memory import History
+from orchestra.control.insight.history.series import STEP_SECONDS
+from orchestra.control.insight.overview import overview
+from orchestra.control.insight.term import Term
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER, AsMaster
+from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
+from orchestra.store.objects import ObjectStore
+
+log = get_logger("insight")
+
+INSIGHT: Final = pb.DESCRIPTOR.services_by_name["Insight"]
+_RETRY_SECONDS: Final = 1.0
+
+
+class Insight:
+    """Its methods with capitals are those of the service. A request of the REST API has no context."""
+
+    def __init__(self, objects: ObjectStore, usage: Usage, forwarding: Forwarding) -> None:
+        self._objects = objects
+        self._usage = usage
+        self._forwarding = forwarding
+        self._history = History(self._now())
+        self._term: Term | None = None
+
+    def _now(self) -> float:
+        return self._objects.clock.wall_ns() / NS_PER_SECOND
+
+    async def lead(self, hub: AgentHub, masters: Masters, interval_seconds: float) -> None:
+        """Answers and records until it is cancelled at the end of this master's term."""
+        term = self._term = Term(self._objects, hub, self._history, masters, self._usage)
+        try:
+            await term.run(interval_seconds)
+        finally:
+            self._term = None
+
+    async def follow(self, leader_changed: Callable[[], Awaitable[None]]) -> None:
+        """Copies the history of whichever master leads, until it is cancelled."""
+        CALLER.set(AsMaster())
+        while True:
+            await first_of(self._copy(), leader_changed())
+
+    async def _copy(self) -> None:
+        # The last leader may have been in the middle of a round.
+        request = pb.CopyRequest(since=max(0, self._history.shelf.newest - 2 * STEP_SECONDS))
+        try:
+            async with aclosing(self._stream("CopyHistory", request, None)) as parts:
+                async for part in parts:
+                    self._history.take(pb.HistoryPart.FromString(part))
+        except ApiError as error:
+            log.debug("cannot copy the history now", why=error)
+        await asyncio.sleep(_RETRY_SECONDS)
+
+    async def tell(self, marks: pb.HistoryPart) -> None:
+        """Gives the leader marks in this master's name. Raises: ApiError."""
+        CALLER.set(AsMaster())
+        await self.AddMarks(marks)
+
+    async def Overview(
+        self, request: pb.OverviewRequest, context: Context | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Yields encoded updates. Raises: ApiError."""
+        if self._term is None:
+            async with aclosing(self._stream("Overview", request, context)) as forwarded:
+                async for encoded in forwarded:
+                    yield encoded
+            return
+        async with aclosing(overview(self._term.board, request)) as updates:
+            async for update in updates:
+                yield update.SerializeToString(deterministic=True)
+
+    async def Why(self, request: pb.Ref, context: Context | None = None) -> pb.Explanation:
+        """Explains an object. Raises: ApiError."""
+        if self._term is None:
+            return pb.Explanation.FromString(await self._forward("Why", request, context))
+        return await self._term.why(request)
+
+    async def History(self, request: pb.HistoryRequest, context: Context | None = None) -> pb.HistoryResponse:
+        """Returns samples and marks. Raises: ApiError."""
+        if self._term is None:
+            return pb.HistoryResponse.FromString(await self._forward("History", request, context))
+        return await look_back(self._history, self._objects.kinds, request, self._now())
+
+    async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
+        """Sends this master's history to another one, which ends the call when the leader changes."""
+        _require_master()
+        if self._term is None:
+            raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
+        async with aclosing(self._history.parts(request.since)) as parts:
+            async for part in parts:
+                yield part
+
+    async def AddMarks(self, request: pb.HistoryPart, context: Context | None = None) -> pb.AddMarksResponse:
+        """Takes the marks of another master. Raises: ApiError."""
+        _require_master()
+        if self._term is None:
+            await self._forward("AddMarks", request, context)
+        else:
+            for mark in request.marks:
+                self._term.marker.add(mark)
+        return pb.AddMarksResponse()
+
+    def _stream(self, method: str, request: Message, context: Context | None) -> AsyncGenerator[bytes, None]:
+        return self._forwarding.stream(f"/{INSIGHT.full_name}/{method}", request.SerializeToString(), context)
+
+    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
+        return await self._forwarding.unary(
+            f"/{INSIGHT.full_name}/{method}", request.SerializeToString(), context
+        )
+
+
+def _require_master() -> None:
+    """Refuses all but a master that calls for itself: no user writes the history of who has changed what."""
+    actor, user = CALLER.get().actor, CALLER.get().user
+    is_master = actor == UNSECURED or actor.name.startswith(MASTER_PREFIX)
+    if not is_master or user.name != API_SERVER.name:
+        raise Forbidden("only masters may call this")

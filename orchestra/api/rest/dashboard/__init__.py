@@ -1,0 +1,1 @@
+"""The dashboard: its door, and in `page/` the files that the browser runs."""

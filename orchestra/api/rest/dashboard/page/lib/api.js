@@ -1,0 +1,166 @@
+/** Calls the masters with the session's token. All paths are relative to the page, for proxies. */
+
+import { Signal } from "./signals.js";
+
+const BASE = new URL("../", import.meta.url);
+// Two clusters may stand behind one proxy.
+const TOKEN_KEY = `orchestra-token:${BASE.pathname}`;
+
+/** The session's token, or "" while nobody is signed in. All tabs share it. */
+export const token = new Signal(localStorage.getItem(TOKEN_KEY) ?? "");
+/** Why the last session has ended or did not begin. */
+export const signInProblem = new Signal("");
+addEventListener("storage", () => token.set(localStorage.getItem(TOKEN_KEY) ?? ""));
+
+/** @param {string} value */
+export function keepToken(value) {
+  if (value) localStorage.setItem(TOKEN_KEY, value);
+  else localStorage.removeItem(TOKEN_KEY);
+  token.set(value);
+}
+
+/** A refusal of a master. Its code is 0 if no master has answered. */
+export class ApiError extends Error {
+  /** @param {{ code: number, message: string, details?: Json }} status */
+  constructor(status) {
+    super(status.message);
+    this.code = status.code;
+    /** @type {{ field?: string, message: string }[]} */
+    this.causes = status.details?.causes ?? [];
+  }
+
+  /** Whether the same request may succeed in a moment. */
+  get isPassing() {
+    return this.code === 0 || this.code === 429 || this.code >= 500;
+  }
+}
+
+/**
+ * Whether an error is a master's answer with this code.
+ * @param {unknown} error
+ * @param {number} code
+ */
+export function hasCode(error, code) {
+  return error instanceof ApiError && error.code === code;
+}
+
+/** @param {Query} query */
+export function searchOf(query) {
+  const search = new URLSearchParams();
+  for (const [name, value] of Object.entries(query)) {
+    for (const each of value ? [value].flat() : []) search.append(name, String(each));
+  }
+  return search.size ? `?${search}` : "";
+}
+
+/**
+ * @typedef {object} Options
+ * @property {Query} [query]
+ * @property {string} [method]
+ * @property {unknown} [body] a text is sent as it is, and anything else as JSON
+ * @property {string} [type] the body's media type
+ * @property {string} [accept]
+ * @property {AbortSignal} [signal]
+ * @property {string} [bearer] stands in for the session's token
+ */
+
+/**
+ * Returns the response to a request that has succeeded. Throws an ApiError.
+ * @param {string} path
+ * @param {Options} [options]
+ */
+export async function send(path, { query = {}, method = "GET", body, type, accept, signal, bearer } = {}) {
+  const shown = bearer ?? token.value;
+  const response = await fetch(new URL(path + searchOf(query), BASE), {
+    method,
+    headers: {
+      authorization: `Bearer ${shown}`,
+      accept: accept ?? "application/json",
+      ...(body !== undefined && { "content-type": type ?? "application/json" }),
+    },
+    body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
+    cache: "no-store",
+    signal,
+  }).catch((error) => {
+    throw signal?.aborted ? error : new ApiError({ code: 0, message: "no master answers" });
+  });
+  if (response.ok) return response;
+  // A proxy's error has no Status.
+  const status = await response
+    .json()
+    .catch(() => ({ message: `no master answers (HTTP ${response.status})` }));
+  if (response.status === 401 && shown === token.value) {
+    signInProblem.set(status.message);
+    keepToken("");
+  }
+  throw new ApiError({ ...status, code: response.status });
+}
+
+/**
+ * Returns the JSON of an answer. Throws an ApiError.
+ * @param {string} path
+ * @param {Options} [options]
+ * @returns {Promise<Json>}
+ */
+export async function call(path, options) {
+  const isWrite = (options?.method ?? "GET") !== "GET";
+  const query = { ...options?.query, fieldManager: isWrite ? "orchestra-dashboard" : undefined };
+  return (await send(path, { ...options, query })).json();
+}
+
+/**
+ * Changes some fields of an object.
+ * @param {string} path
+ * @param {object} fields
+ */
+export function merge(path, fields) {
+  return call(path, { method: "PATCH", type: "application/merge-patch+json", body: fields });
+}
+
+/**
+ * Opens a WebSocket. It cannot have headers, so the token stands among its protocols, as Kubernetes wants.
+ * @param {string} path
+ * @param {Query} query
+ * @param {string} protocol
+ */
+export function openSocket(path, query, protocol) {
+  const url = new URL(path + searchOf(query), BASE);
+  url.protocol = url.protocol.replace("http", "ws");
+  const encoded = btoa(token.value).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  const socket = new WebSocket(url, [protocol, `base64url.bearer.authorization.k8s.io.${encoded}`]);
+  socket.binaryType = "arraybuffer";
+  return socket;
+}
+
+/**
+ * Returns the user of the session, or of another token.
+ * @param {string} [bearer]
+ * @returns {Promise<string>}
+ */
+export async function whoAmI(bearer) {
+  const path = "apis/authentication.k8s.io/v1/selfsubjectreviews";
+  return (await call(path, { method: "POST", body: {}, bearer })).status.userInfo.username;
+}
+
+/**
+ * Trades the code of a link for a session, which takes the place of an earlier one.
+ * @param {string} code
+ */
+export async function signIn(code) {
+  try {
+    keepToken((await (await send("session", { method: "POST", bearer: code })).json()).token);
+    signInProblem.set("");
+  } catch (error) {
+    signInProblem.set(/** @type {Error} */ (error).message);
+  }
+}
+
+/** Ends the session at the masters, and in any case forgets its token. */
+export async function signOut() {
+  const problem = await send("session", { method: "DELETE" }).then(
+    () => "",
+    (error) => `this browser is signed out, but the session could not be ended: ${error.message}`,
+  );
+  signInProblem.set(problem);
+  keepToken("");
+}

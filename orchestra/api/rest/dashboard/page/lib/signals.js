@@ -1,0 +1,122 @@
+/** Values that several views share, and hooks for what comes later. */
+
+import { useEffect, useState } from "../vendor/preact.js";
+
+/**
+ * A value whose readers are drawn again when it changes.
+ * @template T
+ */
+export class Signal {
+  /** @type {Set<() => void>} */
+  #readers = new Set();
+
+  /** @param {T} value */
+  constructor(value) {
+    this.value = value;
+  }
+
+  /** @param {T} value */
+  set(value) {
+    if (value === this.value) return;
+    this.value = value;
+    for (const reader of [...this.#readers]) reader();
+  }
+
+  /** Returns the value inside a component. */
+  use() {
+    const [, setSeen] = useState(() => this.value);
+    useEffect(() => {
+      const reader = () => setSeen(() => this.value);
+      this.#readers.add(reader);
+      reader();
+      return () => void this.#readers.delete(reader);
+    }, []);
+    return this.value;
+  }
+}
+
+/** Whether anybody can see the page. A hidden one asks the masters for nothing. */
+export const isVisible = new Signal(!document.hidden);
+document.addEventListener("visibilitychange", () => isVisible.set(!document.hidden));
+
+let aheadSeconds = 0;
+const clock = new Signal(Date.now() / 1000);
+setInterval(() => document.hidden || clock.set(now()), 1000);
+
+/** Returns the masters' time in seconds, because this computer's clock may be wrong. */
+export function now() {
+  return Date.now() / 1000 + aheadSeconds;
+}
+
+/** @param {number} seconds the time that a master has just told */
+export function setNow(seconds) {
+  if (Math.abs(seconds - now()) > 2) aheadSeconds = seconds - Date.now() / 1000;
+}
+
+/** Returns `now()`, and draws the component again each second. */
+export function useNow() {
+  clock.use();
+  return now();
+}
+
+/**
+ * Returns the latest result of `load`, which runs again when `key` changes.
+ * With `everyMs` it is repeated while the page is visible. A new `version` also repeats it, and leaves the
+ * last result in place meanwhile.
+ * @template T
+ * @param {(signal: AbortSignal) => Promise<T>} load
+ * @param {string} key
+ * @param {{ everyMs?: number, version?: string }} [options]
+ * @returns {{ value?: T, error?: Error }}
+ */
+export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
+  const [state, setState] = useState(/** @type {{ key?: string, value?: T, error?: Error }} */ ({}));
+  const isWanted = isVisible.use() || !everyMs;
+  useEffect(() => {
+    if (!isWanted) return;
+    const stop = new AbortController();
+    /** @param {number} delayMs */
+    const after = (delayMs) => setTimeout(run, delayMs);
+    const run = async () => {
+      const outcome = await load(stop.signal).then(
+        (value) => ({ value, error: undefined }),
+        (error) => ({ error }),
+      );
+      if (stop.signal.aborted) return;
+      setState((before) => ({ ...(before.key === key && before), key, ...outcome }));
+      if (everyMs) timer = after(everyMs);
+    };
+    // Versions often come in bursts.
+    let timer = after(state.key === key ? 100 : 0);
+    return () => {
+      stop.abort();
+      clearTimeout(timer);
+    };
+  }, [key, version, everyMs, isWanted]);
+  return state.key === key ? state : {};
+}
+
+/**
+ * Returns a value once it has stayed the same for a while, such as the text of a search.
+ * @template T
+ * @param {T} value
+ * @param {number} delayMs
+ */
+export function useSettled(value, delayMs) {
+  const [settled, setSettled] = useState(value);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(value), delayMs);
+    return () => clearTimeout(timer);
+  }, [value]);
+  return settled;
+}
+
+/**
+ * Waits, and rejects if the signal aborts meanwhile.
+ * @param {number} ms
+ * @param {AbortSignal} signal
+ */
+export async function pause(ms, signal) {
+  await new Promise((done) => setTimeout(done, ms));
+  signal.throwIfAborted();
+}

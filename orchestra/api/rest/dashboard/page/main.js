@@ -1,0 +1,59 @@
+/** Starts the page: signs in with the code of a link, and shows the view that the address names. */
+
+import { signIn, token } from "./lib/api.js";
+import { tags } from "./lib/dom.js";
+import { href, replaceAddress, route } from "./lib/routes.js";
+import { useLoad } from "./lib/signals.js";
+import { failure, group, loading, Title } from "./parts/bits.js";
+import { Frame } from "./parts/frame.js";
+import { h, render, useErrorBoundary } from "./vendor/preact.js";
+import { OverviewView } from "./views/overview.js";
+import { SignIn } from "./views/sign-in.js";
+
+/**
+ * The other views, by the first part of their addresses. Each is loaded when it is first shown.
+ * @type {Map<string, () => Promise<() => Child>>}
+ */
+const VIEWS = new Map([
+  ["create", async () => (await import("./views/editor.js")).CreateView],
+  ["history", async () => (await import("./views/history.js")).HistoryView],
+  ["kinds", async () => (await import("./views/kinds.js")).KindsView],
+  ["list", async () => (await import("./views/list.js")).ListView],
+  ["object", async () => (await import("./views/object.js")).ObjectView],
+]);
+
+function NoSuchView() {
+  return group(
+    h(Title, { text: "No such page" }),
+    tags.p(null, tags.a({ href: href([]) }, "Go to the overview.")),
+  );
+}
+
+/** @param {{ name: string }} props */
+function View({ name }) {
+  const [defect] = useErrorBoundary((error) => console.error(error));
+  const { value, error } = useLoad(VIEWS.get(name) ?? (async () => NoSuchView), name);
+  if (defect || error) return group(h(Title, { text: "This cannot be shown" }), failure(defect ?? error));
+  if (!name) return h(OverviewView, null);
+  return value ? h(value, null) : loading();
+}
+
+function App() {
+  const { parts } = route.use();
+  const session = token.use();
+  if (!session) return h(SignIn, null);
+  return h(Frame, { key: session }, h(View, { key: parts.slice(0, 5).join("/"), name: parts[0] ?? "" }));
+}
+
+/** Takes the code out of the address before anything else, so that no bookmark has it. */
+async function takeCode() {
+  const given = new URLSearchParams(location.hash.slice(1));
+  const code = given.get("code");
+  if (!code) return;
+  replaceAddress(href([], { namespace: given.get("namespace") ?? "" }));
+  await signIn(code);
+}
+
+addEventListener("hashchange", takeCode);
+await takeCode();
+render(h(App, null), /** @type {HTMLElement} */ (document.getElementById("app")));

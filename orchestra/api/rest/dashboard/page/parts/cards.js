@@ -1,0 +1,133 @@
+/** The cards of nodes and applications, on which each pod is a dot. */
+
+import { classes, tags } from "../lib/dom.js";
+import { bytes, cores, counted, number } from "../lib/format.js";
+import { objectHref } from "../lib/routes.js";
+import { useMemo } from "../vendor/preact.js";
+import { badge, icon, link } from "./bits.js";
+
+const { a, article, div, h3, i, li, p, span, ul } = tags;
+
+/** @type {Record<State, string>} */
+export const POD_WORDS = {
+  WELL: "ready",
+  BUSY: "starting",
+  BAD: "failing",
+  LEAVING: "stopping",
+  IDLE: "completed",
+  FAILED: "failed",
+};
+
+/**
+ * A card's pods. A click on one leads to its page; the keyboard finds them in the table on the card's page.
+ * @param {Card} card
+ */
+function dots({ ref, pods = [], podCount = 0 }) {
+  if (!podCount) return null;
+  const counts = Object.entries(Object.groupBy(pods, (pod) => pod.state));
+  const said = counts.map(([state, some]) => `${some.length} ${POD_WORDS[/** @type {State} */ (state)]}`);
+  const more = podCount > pods.length && `${number(podCount - pods.length)} more`;
+  return div(
+    { class: "dots", role: "img", "aria-label": `Pods: ${[...said, ...(more ? [more] : [])].join(", ")}` },
+    pods.map(({ namespace = ref.namespace, name, state, status = "Ready", node, outdated }) =>
+      i({
+        key: `${namespace}/${name}`,
+        class: classes("dot", state, outdated && "outdated"),
+        title: `${name}\n${status}${node ? ` on ${node}` : ""}${outdated ? ", of an earlier revision" : ""}`,
+        onClick: () => location.assign(objectHref({ kind: "Pod", namespace, name })),
+      }),
+    ),
+    more && span({ class: "more" }, more),
+  );
+}
+
+/**
+ * A bar for what is used, with a mark for what is requested.
+ * @param {string} name
+ * @param {(value: number) => string} format
+ * @param {{ used?: number, requested?: number, whole?: number }} amounts
+ */
+export function meter(name, format, { used, requested, whole = 0 }) {
+  /** @param {number} part */
+  const share = (part) => Math.min(100, whole ? (100 * part) / whole : 0);
+  const usedText = used === undefined ? "not measured" : `${format(used)} used`;
+  const said = `${name}: ${usedText}${requested ? `, ${format(requested)} requested` : ""}, of ${format(whole)}`;
+  return div(
+    { class: "meter", role: "img", "aria-label": said, title: said },
+    span(null, name),
+    span(
+      { class: classes("bar", share(used ?? 0) >= 90 && "full") },
+      i({ class: "used", style: { width: `${share(used ?? 0)}%` } }),
+      Boolean(requested) && i({ class: "requested", style: { left: `${share(requested ?? 0)}%` } }),
+    ),
+    span({ class: "share" }, used === undefined ? "–" : `${Math.round(share(used))} %`),
+  );
+}
+
+/** @param {{ card: Card, load?: Load, isBare?: boolean }} props */
+export function NodeCard({ card, load, isBare }) {
+  const { allocatable = {}, requested = {} } = card;
+  const pods = useMemo(() => dots(card), [card]);
+  /** @param {"cores" | "memoryBytes"} field */
+  const amounts = (field) => ({
+    used: load?.used && (load.used[field] ?? 0),
+    requested: requested[field],
+    whole: allocatable[field],
+  });
+  const facts = [card.addresses?.[0], cores(allocatable.cores ?? 0), bytes(allocatable.memoryBytes ?? 0)];
+  return article(
+    { class: `card ${card.state}` },
+    isBare || div({ class: "head" }, h3(null, link(card.ref)), badge(card.state, card.status)),
+    p({ class: "facts" }, facts.filter(Boolean).join(" · ")),
+    meter("CPU", cores, amounts("cores")),
+    meter("Memory", bytes, amounts("memoryBytes")),
+    pods,
+    card.requested &&
+      p({ class: "facts last" }, `${card.podCount ?? 0} of ${counted(allocatable.pods ?? 0, "pod")}`),
+  );
+}
+
+/** @param {string} text */
+function address(text) {
+  if (!/^https?:\/\//.test(text)) return li(null, text);
+  return li(null, a({ href: text, target: "_blank", rel: "noreferrer" }, text, icon("outside")));
+}
+
+/** @param {{ card: Card, isBare?: boolean }} props */
+export function ApplicationCard({ card, isBare }) {
+  const { ref, addresses = [] } = card;
+  return useMemo(
+    () =>
+      article(
+        { class: `card ${card.state}` },
+        div({ class: "head" }, isBare || h3(null, link(ref)), badge(card.state, card.status)),
+        isBare || p({ class: "facts" }, `${ref.kind.replace(/^StaticPods$/, "Static pods")} in ${ref.namespace}`),
+        dots(card),
+        addresses.length > 0 &&
+          ul({ class: "addresses" }, addresses.slice(0, isBare ? undefined : 2).map(address)),
+      ),
+    // The links hold the namespace that is chosen.
+    [card, objectHref(ref)],
+  );
+}
+
+/** Says what the bars of a node mean. */
+export function barLegend() {
+  const entries = [li(null, i({ class: "bar sample" }, i({ class: "used" })), "used"), li(null, i({ class: "requested" }), "requested")];
+  return ul({ class: "legend", "aria-hidden": true }, entries);
+}
+
+/** Says what the dots mean. */
+export function legend() {
+  /** @type {(look: string, text: string) => Child} */
+  const entry = (look, text) => li(null, i({ class: `dot ${look}` }), text);
+  return ul(
+    { class: "legend", "aria-hidden": true },
+    entry("WELL", "ready"),
+    entry("WELL outdated", "old revision"),
+    entry("BUSY", "starting"),
+    entry("BAD", "failing"),
+    entry("LEAVING", "stopping"),
+    entry("IDLE", "ended"),
+  );
+}

@@ -1,0 +1,186 @@
+/** What stands around every view: the navigation, the namespace, the user and the state of the connection. */
+
+import { signOut, whoAmI } from "../lib/api.js";
+import { classes, tags } from "../lib/dom.js";
+import { titleOf } from "../lib/kinds.js";
+import { useOverview } from "../lib/overview.js";
+import { useRights } from "../lib/rights.js";
+import { href, listHref, route, withQuery } from "../lib/routes.js";
+import { Signal, useLoad } from "../lib/signals.js";
+import { useList } from "../lib/streams.js";
+import { h, useEffect, useState } from "../vendor/preact.js";
+import { action, badge, icon } from "./bits.js";
+import { healthOf } from "./health.js";
+
+const { a, button, div, form, header, img, input, li, main, nav, option, p, select, span, ul } = tags;
+
+/** The kinds in the navigation, as GROUP/KIND/PLURAL. A "!" marks those that have no namespace. */
+const SECTIONS = {
+  Workloads:
+    "/Pod/pods apps/Deployment/deployments apps/StatefulSet/statefulsets apps/DaemonSet/daemonsets " +
+    "batch/Job/jobs batch/CronJob/cronjobs",
+  Network: "/Service/services networking.k8s.io/Ingress/ingresses",
+  Data: "/PersistentVolumeClaim/persistentvolumeclaims /ConfigMap/configmaps /Secret/secrets",
+  Cluster: "/Node/nodes/! /Namespace/namespaces/! /Event/events",
+};
+const NAMESPACES_MAX = 200;
+
+const systemIsDark = matchMedia("(prefers-color-scheme: dark)");
+const systemTheme = () => (systemIsDark.matches ? "dark" : "light");
+export const theme = new Signal("");
+
+/** Takes the theme that the user has chosen, or else the system's. */
+function applyTheme() {
+  const chosen = localStorage.getItem("orchestra-theme") ?? systemTheme();
+  document.documentElement.dataset.theme = chosen;
+  theme.set(chosen);
+}
+applyTheme();
+systemIsDark.addEventListener("change", applyTheme);
+
+function switchTheme() {
+  const other = theme.value === "dark" ? "light" : "dark";
+  if (other === systemTheme()) localStorage.removeItem("orchestra-theme");
+  else localStorage.setItem("orchestra-theme", other);
+  applyTheme();
+}
+
+addEventListener("keydown", (event) => {
+  const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
+  const field = document.querySelector("main input[type=search]");
+  if (event.key === "/" && !isTyping && field instanceof HTMLElement) {
+    event.preventDefault();
+    field.focus();
+  }
+});
+
+/** @param {string} namespace */
+function choose(namespace) {
+  const [view, group, kind = ""] = route.value.parts;
+  location.assign(view === "object" ? href(["list", group, kind], { namespace }) : withQuery({ namespace }));
+}
+
+/**
+ * Lets the user type a namespace.
+ * @param {string} namespace
+ */
+function namespaceField(namespace) {
+  /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
+  const onSubmit = (event) => {
+    event.preventDefault();
+    choose(String(new FormData(event.currentTarget).get("namespace")).trim());
+  };
+  const attributes = { name: "namespace", "aria-label": "Namespace", placeholder: "All namespaces" };
+  return form({ onSubmit }, input({ ...attributes, key: namespace, defaultValue: namespace }));
+}
+
+/** @param {{ namespace: string }} props */
+function Namespaces({ namespace }) {
+  const { value } = useList("api/v1/namespaces", {}, { limit: NAMESPACES_MAX });
+  if (value?.lastKey) return namespaceField(namespace);
+  const names = new Set([...(value?.items ?? []).map((item) => item.metadata.name), namespace]);
+  return select(
+    { "aria-label": "Namespace", value: namespace, onChange: (event) => choose(event.currentTarget.value) },
+    option({ value: "" }, "All namespaces"),
+    [...names].filter(Boolean).map((name) => option({ key: name, value: name }, name)),
+  );
+}
+
+/**
+ * @param {string} address
+ * @param {string} text
+ * @param {boolean} isCurrent
+ */
+function entry(address, text, isCurrent) {
+  return li(null, a({ href: address, "aria-current": isCurrent ? "page" : undefined }, text));
+}
+
+/**
+ * @param {import("../lib/rights.js").May} mayHere
+ * @param {import("../lib/rights.js").May} mayEverywhere
+ */
+function sections(mayHere, mayEverywhere) {
+  const [, shownGroup, shownKind] = route.value.parts;
+  return Object.entries(SECTIONS).map(([title, kinds]) => {
+    const entries = kinds.split(" ").flatMap((text) => {
+      const [group = "", kind = "", plural = "", isGlobal] = text.split("/");
+      if (!(isGlobal ? mayEverywhere : mayHere)("list", group, plural)) return [];
+      const name = kind === "PersistentVolumeClaim" ? "Volume claims" : titleOf({ kind, plural });
+      return [entry(listHref({ group, kind }), name, group === shownGroup && kind === shownKind)];
+    });
+    return (
+      entries.length > 0 && div(null, p({ "aria-hidden": true }, title), ul({ "aria-label": title }, entries))
+    );
+  });
+}
+
+/** @param {{ children?: Child }} props */
+export function Frame({ children }) {
+  const { parts, namespace } = route.use();
+  const [view = ""] = parts;
+  const [isOpen, setOpen] = useState(false);
+  const user = useLoad(() => whoAmI(), "", { everyMs: 30_000 }).value;
+  const [mayHere, mayEverywhere] = [useRights(namespace), useRights("")];
+  const stream = useOverview({ namespace });
+  const health = healthOf(stream, namespace);
+  useEffect(() => {
+    setOpen(false);
+    scrollTo(0, 0);
+  }, [parts.slice(0, 5).join("/")]);
+  const createsHere = ["deployments", "pods", "configmaps"].some((plural) =>
+    mayHere("create", plural === "deployments" ? "apps" : "", plural),
+  );
+  const isDark = theme.use() === "dark";
+  return div(
+    { class: classes("frame", isOpen && "open", stream.error && "stale") },
+    action("Skip to the content", () => document.querySelector("h1")?.focus(), "skip"),
+    header(
+      null,
+      button(
+        {
+          class: "plain menu",
+          type: "button",
+          "aria-label": "Menu",
+          "aria-expanded": isOpen,
+          onClick: () => setOpen(!isOpen),
+        },
+        icon("menu"),
+      ),
+      a(
+        { class: "brand", href: href([]), "aria-label": "Orchestra" },
+        img({ src: "icon.svg", alt: "" }),
+        span(null, "Orchestra"),
+      ),
+      mayEverywhere("list", "", "namespaces") ? h(Namespaces, { namespace }) : namespaceField(namespace),
+      span({ class: "health" }, view && health && a({ href: href([]) }, badge(health.state, health.title))),
+      createsHere &&
+        a(
+          { class: "button create", href: href(["create"]), "aria-label": "Create" },
+          icon("plus"),
+          span(null, "Create"),
+        ),
+      button(
+        {
+          class: "plain",
+          type: "button",
+          "aria-label": "Dark theme",
+          "aria-pressed": isDark,
+          onClick: switchTheme,
+        },
+        icon("theme"),
+      ),
+    ),
+    nav(
+      { "aria-label": "Main", onClick: () => setOpen(false) },
+      ul(null, entry(href([]), "Overview", !view), entry(href(["history"]), "History", view === "history")),
+      sections(mayHere, mayEverywhere),
+      ul(null, entry(href(["kinds"]), "All kinds", view === "kinds")),
+      div({ class: "user" }, span({ title: user }, user), action("Sign out", signOut, "plain")),
+    ),
+    main(
+      null,
+      view && stream.error && p({ class: "notice BUSY", role: "status" }, `Not connected. ${health?.detail}`),
+      children,
+    ),
+  );
+}

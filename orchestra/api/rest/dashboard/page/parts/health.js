@@ -1,0 +1,56 @@
+/** The one sentence that says whether all is well. */
+
+import { counted, sentence, timeOfDay, total } from "../lib/format.js";
+
+/** @typedef {{ state: State, title: string, detail: string }} Health */
+
+/**
+ * Judges an overview. It is never WELL over something that is broken, on its way, or not known.
+ * @param {{ value?: import("../lib/overview.js").Overview, error?: Error }} stream
+ * @param {string} namespace
+ * @returns {Health | undefined}
+ */
+export function healthOf({ value, error }, namespace) {
+  if (error) {
+    const since = value ? ` What you see is from ${timeOfDay(value.now)}.` : "";
+    return { state: "IDLE", title: "Not connected", detail: sentence(error.message) + since };
+  }
+  if (!value) return undefined;
+  const { nodes = {}, applications = {}, masters = [], problems = [], hidden = [] } = value.summary;
+  const badMasters = masters.filter((master) => master.state === "BAD").length;
+  /** @type {[number | undefined, string][]} */
+  const counts = [
+    [badMasters, "master"],
+    [nodes.BAD, "node"],
+    [applications.BAD, "application"],
+  ];
+  const bad = counts.flatMap(([count, noun]) => (count ? [counted(count, noun)] : []));
+  const unseen = ["nodes", "members"].some((each) => hidden.includes(each));
+  const detail = unseen
+    ? "Your roles show only a part of the cluster."
+    : namespace && `In the namespace ${namespace}.`;
+  if (bad.length) {
+    const verb = bad.length === 1 && bad[0]?.startsWith("1 ") ? "needs" : "need";
+    return { state: "BAD", title: `${new Intl.ListFormat("en").format(bad)} ${verb} attention`, detail };
+  }
+  if (problems.some((problem) => problem.state === "BAD")) {
+    return { state: "BAD", title: "The cluster needs attention", detail };
+  }
+  if (hidden.includes("pods")) {
+    const where = namespace ? `in ${namespace}` : "of all namespaces: choose one";
+    return {
+      state: "IDLE",
+      title: "Nothing to show",
+      detail: `Your roles do not let you list the pods ${where}.`,
+    };
+  }
+  if (applications.BUSY) {
+    const verb = applications.BUSY === 1 ? "is on its" : "are on their";
+    return { state: "BUSY", title: `${counted(applications.BUSY, "application")} ${verb} way`, detail };
+  }
+  if (problems.length) {
+    const title = `${total(applications) ? "Everything runs" : "Ready"}, with ${counted(problems.length, "warning")}`;
+    return { state: "BUSY", title, detail };
+  }
+  return { state: "WELL", title: "All is well", detail };
+}

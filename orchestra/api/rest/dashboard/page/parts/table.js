@@ -1,0 +1,129 @@
+/** The live table of any kind, with the columns that the masters give it. */
+
+import { classes, tags } from "../lib/dom.js";
+import { number, secondsOf } from "../lib/format.js";
+import { pathOf, refOf } from "../lib/kinds.js";
+import { useList } from "../lib/streams.js";
+import { h, useState } from "../vendor/preact.js";
+import { Age, badge, failure, group, link, loading, pager } from "./bits.js";
+
+const { button, div, p, table, tbody, td, th, thead, tr } = tags;
+
+const PAGE_SIZE = 100;
+/** @type {[RegExp, State][]} The first pattern that a status matches decides its look. */
+const LOOKS = [
+  [/^Terminating/, "LEAVING"],
+  [/^(Completed?|Succeeded|Suspended|Released|Ready,SchedulingDisabled)$/, "IDLE"],
+  [/^(Running|Ready|Bound|Active|Available|True)$/, "WELL"],
+  [/^(Pending|ContainerCreating|PodInitializing|SchedulingGated|Init:\d)/, "BUSY"],
+  [/Err|BackOff|Fail|Kill|Evict|NotReady|Unknown|Lost|Invalid|OutOf|Signal|ExitCode|^Warning$/, "BAD"],
+];
+const collator = new Intl.Collator("en", { numeric: true });
+
+/**
+ * @typedef {object} Shown
+ * @property {string} name
+ * @property {(item: ApiObject) => Child} draw
+ * @property {(item: ApiObject) => string | number} order
+ */
+
+/**
+ * @param {string} text
+ * @param {boolean} isShort whether fewer containers are ready than the row wants
+ */
+function status(text, isShort) {
+  const state = LOOKS.find(([pattern]) => pattern.test(text))?.[1];
+  return state ? badge(state === "WELL" && isShort ? "BUSY" : state, text) : text;
+}
+
+/**
+ * @param {Kind} kind
+ * @param {Column[]} columns
+ * @param {{ withNamespace: boolean, isWide: boolean }} options
+ * @returns {Shown[]}
+ */
+function columnsOf(kind, columns, { withNamespace, isWide }) {
+  const ready = columns.findIndex((column) => column.name === "Ready");
+  /** @param {ApiObject} item */
+  const isShort = (item) => /^(\d+)\/(?!\1$)/.test(item.cells[ready] ?? "");
+  /** @param {ApiObject} item */
+  const created = (item) => secondsOf(item.metadata.creationTimestamp);
+  /** @type {Shown[]} */
+  const shown = [];
+  columns.forEach(({ name, priority }, index) => {
+    const isEventsName = name === "Name" && kind.kind === "Event";
+    if (priority && !isWide && (isEventsName || name !== "Node")) return;
+    /** @param {ApiObject} item */
+    const text = (item) => String(item.cells[index] ?? "").replace(/^<none>$/, "–");
+    /** @type {Record<string, (item: ApiObject) => Child>} */
+    const special = {
+      Name: (item) => link(refOf(kind, item.metadata)),
+      Reason: (item) => (kind.kind === "Event" ? link(refOf(kind, item.metadata), text(item)) : text(item)),
+      Node: (item) => (text(item) === "–" ? "–" : link({ kind: "Node", name: text(item) })),
+      Ready: (item) => (isShort(item) && kind.kind !== "Pod" ? badge("BUSY", text(item)) : text(item)),
+      Status: (item) => status(text(item), isShort(item)),
+      Type: (item) => (text(item) === "Warning" ? status("Warning", false) : text(item)),
+      Age: (item) => h(Age, { seconds: created(item) }),
+    };
+    const draw = (Object.hasOwn(special, name) && special[name]) || text;
+    shown.push({
+      name,
+      draw,
+      order: name === "Age" || name === "Last Seen" ? (item) => -created(item) : text,
+    });
+  });
+  /** @param {ApiObject} item */
+  const namespace = (item) => item.metadata.namespace ?? "";
+  if (withNamespace) shown.splice(1, 0, { name: "Namespace", draw: namespace, order: namespace });
+  return shown;
+}
+
+/**
+ * Give it a new key with each new query, so that it begins at the first page.
+ * @param {{ kind: Kind, namespace?: string, query: Query, name: string, empty: string, isWide?: boolean }} props
+ */
+export function Table({ kind, namespace, query, name, empty, isWide = false }) {
+  const [starts, setStarts] = useState(/** @type {string[]} */ ([]));
+  const [sorting, setSorting] = useState({ name: kind.kind === "Event" ? "Last Seen" : "", sign: 1 });
+  const options = { limit: PAGE_SIZE, asTable: true, keepsValue: true };
+  const { value: page, error } = useList(
+    pathOf(kind, namespace),
+    { ...query, keyAfter: starts.at(-1) },
+    options,
+  );
+  if (!page) return failure(error) ?? loading();
+  if (!page.items.length && !starts.length) return p({ class: "empty" }, empty);
+
+  const columns = columnsOf(kind, page.columns, { withNamespace: kind.isNamespaced && !namespace, isWide });
+  const { order } = columns.find((column) => column.name === sorting.name) ?? {};
+  const items = page.items.toSorted((one, other) => {
+    const [first = 0, second = 0] = [order?.(one), order?.(other)];
+    const isNumeric = typeof first === "number" && typeof second === "number";
+    return sorting.sign * (isNumeric ? first - second : collator.compare(String(first), String(second)));
+  });
+  /** @param {Shown} column */
+  const heading = ({ name }) => {
+    const sign = name === sorting.name ? sorting.sign : 0;
+    const onClick = () => setSorting({ name, sign: -sign || 1 });
+    const direction = sign ? (sign > 0 ? "ascending" : "descending") : undefined;
+    return th({ scope: "col", "aria-sort": direction }, button({ type: "button", onClick }, name));
+  };
+  /** @param {ApiObject} item */
+  const row = (item) =>
+    tr(
+      { key: item.metadata.uid ?? item.metadata.name },
+      columns.map(({ name, draw }) => td({ class: classes(name === "Message" && "long") }, draw(item))),
+    );
+  const more = page.remaining ? `, and about ${number(page.remaining)} more` : "";
+  return group(
+    div(
+      { class: "table live", role: "group", "aria-label": name, tabIndex: 0 },
+      table(null, thead(null, tr(null, columns.map(heading))), tbody(null, items.map(row))),
+    ),
+    pager(
+      `Page ${starts.length + 1}${more}. Sorting stays within the page.`,
+      starts.length > 0 && (() => setStarts(starts.slice(0, -1))),
+      Boolean(page.lastKey) && (() => setStarts([...starts, page.lastKey])),
+    ),
+  );
+}

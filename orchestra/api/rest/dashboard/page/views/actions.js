@@ -1,0 +1,142 @@
+/** What can be done with an object. An action that the user's roles do not allow is not offered. */
+
+import { call, merge } from "../lib/api.js";
+import { tags } from "../lib/dom.js";
+import { pathOf } from "../lib/kinds.js";
+import { now, useLoad } from "../lib/signals.js";
+import { action, failure } from "../parts/bits.js";
+import { Dialog } from "../parts/dialog.js";
+import { h, useState } from "../vendor/preact.js";
+
+const { div, input, label, p } = tags;
+
+/** @typedef {import("./object.js").Subject & { path: string, onClose: () => void }} Asking */
+
+const ROLLED_OUT = ["Deployment", "StatefulSet", "DaemonSet"];
+
+/** @param {Asking} asking */
+function Scale({ target, path, onClose }) {
+  const { value: scale, error } = useLoad((signal) => call(`${path}/scale`, { signal }), path);
+  const [typed, setTyped] = useState(/** @type {string | undefined} */ (undefined));
+  if (!scale && !error) return null;
+  const before = scale?.spec.replicas ?? 0;
+  const confirm =
+    Boolean(scale) && (() => merge(`${path}/scale`, { spec: { replicas: Number(typed ?? before) } }));
+  const limits = { min: 0, max: 2 ** 31 - 1, required: true };
+  return h(
+    Dialog,
+    { title: `Scale ${target.name}`, verb: "Scale", confirm, onClose },
+    failure(error),
+    label(
+      { class: "field" },
+      `Replicas (now ${before})`,
+      input({
+        type: "number",
+        ...limits,
+        value: typed ?? before,
+        onInput: (event) => setTyped(event.currentTarget.value),
+      }),
+    ),
+  );
+}
+
+/** @param {Asking} asking */
+function Restart({ target, path, onClose }) {
+  const confirm = () => {
+    const annotations = { "kubectl.kubernetes.io/restartedAt": new Date(now() * 1000).toISOString() };
+    return merge(path, { spec: { template: { metadata: { annotations } } } });
+  };
+  return h(
+    Dialog,
+    { title: `Restart ${target.name}`, verb: "Restart", confirm, onClose },
+    p(null, "A rollout replaces all its pods by new ones with the same template."),
+  );
+}
+
+/** @param {Asking} asking */
+function Cordon({ target, object, path, onClose }) {
+  // The dialog keeps its words while its own write changes the node.
+  const [wasCordoned] = useState(Boolean(object.spec?.unschedulable));
+  const verb = wasCordoned ? "Uncordon" : "Cordon";
+  const confirm = () => merge(path, { spec: { unschedulable: wasCordoned ? null : true } });
+  return h(
+    Dialog,
+    { title: `${verb} ${target.name}`, verb, confirm, onClose },
+    p(
+      null,
+      wasCordoned ? "The node gets new pods again." : "The node gets no new pods. Those that it has stay.",
+    ),
+  );
+}
+
+/** @param {Asking} asking */
+function Delete({ target, object, path, onClose }) {
+  // With the uid, a new object of the same name is never deleted in this one's place.
+  const [body] = useState({ preconditions: { uid: object.metadata.uid }, propagationPolicy: "Background" });
+  const confirm = () => call(path, { method: "DELETE", body });
+  const where = target.namespace ? ` in ${target.namespace}` : "";
+  return h(
+    Dialog,
+    { title: `Delete ${target.name}`, verb: "Delete", confirm, onClose, isDangerous: true },
+    p(null, `This deletes the ${target.kind}${where}, and all that belongs to it. It cannot be undone.`),
+  );
+}
+
+/**
+ * Returns each offered action with what loads its dialog.
+ * @param {import("./object.js").Subject} subject
+ * @returns {[string, () => Promise<(asking: Asking) => Child>][]}
+ */
+function offered({ kind, object, may }) {
+  /** @type {(verb: string, part?: string) => boolean} */
+  const can = (verb, part = "") => may(verb, kind.group, kind.plural + part, object.metadata.name);
+  const rolls =
+    kind.group === "apps" && ROLLED_OUT.includes(kind.kind) && !object.spec.paused && can("patch");
+  const revisions = kind.kind === "Deployment" ? "replicasets" : "controllerrevisions";
+  const cordons = !kind.group && kind.kind === "Node" && can("patch");
+  /** @type {[string, boolean, () => Promise<(asking: Asking) => Child>][]} */
+  const all = [
+    [
+      "Scale",
+      kind.subresources.includes("scale") && can("get", "/scale") && can("patch", "/scale"),
+      async () => Scale,
+    ],
+    ["Restart", rolls, async () => Restart],
+    [
+      "Roll back",
+      rolls && may("list", "apps", revisions),
+      async () => (await import("./roll-back.js")).RollBack,
+    ],
+    [object.spec?.unschedulable ? "Uncordon" : "Cordon", cordons, async () => Cordon],
+    [
+      "Drain",
+      cordons && may("list", "", "pods") && may("create", "", "pods/eviction"),
+      async () => (await import("./drain.js")).Drain,
+    ],
+    ["Delete", kind.verbs.includes("delete") && can("delete"), async () => Delete],
+  ];
+  return all.flatMap(([name, isOffered, load]) => (isOffered ? [[name, load]] : []));
+}
+
+/** @param {import("./object.js").Subject} subject */
+export function Actions(subject) {
+  const [open, setOpen] = useState(/** @type {{ dialog?: (asking: Asking) => Child, error?: Error }} */ ({}));
+  const path = pathOf(subject.kind, subject.target.namespace, subject.target.name);
+  const buttons = offered(subject).map(([name, load]) =>
+    action(
+      name,
+      () =>
+        load().then(
+          (dialog) => setOpen({ dialog }),
+          (error) => setOpen({ error }),
+        ),
+      name === "Delete" ? "warn" : "",
+    ),
+  );
+  return div(
+    { class: "buttons", role: "group", "aria-label": "Actions" },
+    buttons,
+    failure(open.error),
+    open.dialog && h(open.dialog, { ...subject, path, onClose: () => setOpen({}) }),
+  );
+}

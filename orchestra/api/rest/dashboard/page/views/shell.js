@@ -1,0 +1,49 @@
+/** A terminal in one of an object's containers. The terminal itself is a page of its own, in a frame. */
+
+import { searchOf } from "../lib/api.js";
+import { tags } from "../lib/dom.js";
+import { PODS, pathOf, podsOf } from "../lib/kinds.js";
+import { useList } from "../lib/streams.js";
+import { action, checkbox, failure, group, icon, loading } from "../parts/bits.js";
+import { useEffect, useState } from "../vendor/preact.js";
+
+const { a, div, iframe, option, p, select, span } = tags;
+
+/** @param {import("./object.js").Subject} subject */
+export function ShellTab({ kind, target, object }) {
+  const { value: page, error } = useList(pathOf(PODS, target.namespace), podsOf(kind, object) ?? {}, {
+    limit: 50,
+  });
+  const [chosen, setChosen] = useState("");
+  const [attempt, setAttempt] = useState(0);
+  const [isSpoken, setSpoken] = useState(false);
+  const running = (page?.items ?? []).flatMap(({ metadata, status }) =>
+    (status?.containerStatuses ?? []).flatMap((/** @type {Json} */ { name, state }) =>
+      state?.running && !metadata.deletionTimestamp ? [`${metadata.name}/${name}`] : [],
+    ),
+  );
+  // The choice stays when its pod goes, so that keys never reach another container unnoticed.
+  useEffect(() => setChosen(chosen || (running[0] ?? "")), [running[0]]);
+  if (!page) return failure(error) ?? loading();
+  if (!chosen) return p({ class: "empty" }, "No container runs, so there is nothing to open a terminal in.");
+  const [pod, container] = chosen.split("/");
+  const src = `terminal.html#${searchOf({ namespace: target.namespace, pod, container, spoken: isSpoken }).slice(1)}`;
+  return group(
+    div(
+      { class: "toolbar" },
+      select(
+        {
+          "aria-label": "Container",
+          value: chosen,
+          onChange: (event) => setChosen(event.currentTarget.value),
+        },
+        [...new Set([chosen, ...running])].sort().map((each) => option({ value: each }, each)),
+      ),
+      checkbox("For a screen reader", isSpoken, setSpoken),
+      span({ class: "facts grow" }, "Shift+Tab leaves the terminal."),
+      action("New shell", () => setAttempt(attempt + 1)),
+      a({ class: "button", href: src, target: "_blank" }, "Own window", icon("outside")),
+    ),
+    iframe({ key: `${src}/${attempt}`, class: "terminal", src, title: `Terminal in ${chosen}` }),
+  );
+}

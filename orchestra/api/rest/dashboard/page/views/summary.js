@@ -1,0 +1,225 @@
+/** The first tab of an object: how it stands, its facts, its pods and its events. */
+
+import { call } from "../lib/api.js";
+import { tags } from "../lib/dom.js";
+import { secondsOf } from "../lib/format.js";
+import { EVENTS, groupOf, PODS, pathOf, podsOf } from "../lib/kinds.js";
+import { refQuery, useOverview } from "../lib/overview.js";
+import { href } from "../lib/routes.js";
+import { useLoad } from "../lib/signals.js";
+import { AS_TABLE } from "../lib/streams.js";
+import { Age, badge, group, link } from "../parts/bits.js";
+import { ApplicationCard, NodeCard } from "../parts/cards.js";
+import { Table } from "../parts/table.js";
+import { h } from "../vendor/preact.js";
+import { Why } from "./why.js";
+
+const { a, dd, div, dl, dt, h2, li, section, table, tbody, td, th, thead, tr, ul } = tags;
+
+const DISCOVERED = { verbs: [], subresources: [] };
+// These cells are told better elsewhere on the page.
+const TOLD = /^(Name|Age|Created At|Node|Nominated Node|Readiness Gates|Labels)$/;
+// It repeats the whole object, and so the values of a Secret.
+const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
+
+/** @typedef {import("./object.js").Subject} Subject */
+
+/**
+ * The card that the overview has of an application or a node.
+ * @param {{ target: Ref }} props
+ */
+function OwnCard({ target }) {
+  const isNode = target.kind === "Node";
+  const { value } = useOverview(
+    isNode
+      ? { search: target.name, "nodes.limit": 20 }
+      : { ...refQuery(target, "application"), "applications.limit": 1 },
+  );
+  const card = [...(value?.cards.values() ?? [])].find(({ ref }) => ref.name === target.name);
+  if (!card || !(isNode || card.podCount || card.addresses)) return null;
+  return isNode
+    ? h(NodeCard, { card, load: value?.loads.get(card.key), isBare: true })
+    : h(ApplicationCard, { card, isBare: true });
+}
+
+/**
+ * @param {Child[]} entries
+ * @returns {Child}
+ */
+function chips(entries) {
+  return (
+    entries.length > 0 &&
+    ul(
+      { class: "chips" },
+      entries.map((entry) => li(null, entry)),
+    )
+  );
+}
+
+/** @param {Subject} subject */
+function Facts({ kind, object }) {
+  const { metadata, spec } = object;
+  const path = pathOf(kind, metadata.namespace, metadata.name);
+  const row = useLoad((signal) => call(path, { accept: AS_TABLE, signal }), path, {
+    version: metadata.resourceVersion,
+  }).value;
+  /** @type {[string, Child][]} */
+  const cells = (row?.columnDefinitions ?? []).flatMap(
+    (/** @type {Column} */ { name }, /** @type {number} */ index) => {
+      const cell = String(row.rows[0]?.cells[index] ?? "");
+      return TOLD.test(name) || /^(|<none>|<unset>)$/.test(cell) ? [] : [[name, cell]];
+    },
+  );
+  const owners = (metadata.ownerReferences ?? []).map(({ apiVersion, kind, name }) =>
+    link({ group: groupOf(apiVersion), kind, namespace: metadata.namespace, name }, `${kind} ${name}`),
+  );
+  const labels = Object.entries(metadata.labels ?? {}).map(([key, value]) =>
+    a({ href: href(["list", kind.group, kind.kind], { search: `${key}=${value}` }) }, `${key}=${value}`),
+  );
+  const notes = Object.entries(metadata.annotations ?? {}).filter(([key]) => key !== LAST_APPLIED);
+  const holdsData = !kind.group && (kind.kind === "ConfigMap" || kind.kind === "Secret");
+  /** @type {[string, Child][]} */
+  const facts = [
+    ...cells,
+    ["Node", typeof spec?.nodeName === "string" && link({ kind: "Node", name: spec.nodeName })],
+    ["Created", h(Age, { seconds: secondsOf(metadata.creationTimestamp), suffix: " ago" })],
+    ["Belongs to", chips(owners)],
+    ["Keys", holdsData && chips(Object.keys({ ...object.data, ...object.binaryData }))],
+    ["Labels", chips(labels)],
+    [
+      "Annotations",
+      chips(notes.map(([key, value]) => `${key}=${value.length > 120 ? `${value.slice(0, 120)}…` : value}`)),
+    ],
+  ];
+  return dl(
+    { class: "card details" },
+    facts.map(([name, value]) => value && div({ key: name }, dt(null, name), dd(null, value))),
+  );
+}
+
+/**
+ * @param {string} title
+ * @param {string[]} headings
+ * @param {Child[][]} rows
+ */
+function smallTable(title, headings, rows) {
+  if (!rows.length) return null;
+  const body = rows.map((cells) =>
+    tr(
+      null,
+      cells.map((cell, index) => td({ class: headings[index] === "Message" ? "long" : "" }, cell)),
+    ),
+  );
+  return section(
+    null,
+    h2(null, title),
+    div(
+      { class: "table", role: "group", "aria-label": title, tabIndex: 0 },
+      table(
+        null,
+        thead(
+          null,
+          tr(
+            null,
+            headings.map((name) => th({ scope: "col" }, name)),
+          ),
+        ),
+        tbody(null, body),
+      ),
+    ),
+  );
+}
+
+/** @param {ApiObject} pod */
+function containers({ spec, status = {} }) {
+  /** @type {Json[]} */
+  const statuses = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])];
+  /** @param {Record<string, string> | undefined} amounts */
+  const listed = (amounts) =>
+    Object.entries(amounts ?? {})
+      .map((entry) => entry.join(" "))
+      .join(", ") || "–";
+  const rows = [...(spec.initContainers ?? []), ...spec.containers].map(({ name, image, resources }) => {
+    const { ready, restartCount = 0, state = {} } = statuses.find((each) => each.name === name) ?? {};
+    const words =
+      state.waiting?.reason ??
+      state.terminated?.reason ??
+      (state.running ? (ready ? "Ready" : "Not ready") : "Waiting");
+    const look =
+      words === "Completed" ? "IDLE" : ready ? "WELL" : /Err|BackOff|Kill/.test(words) ? "BAD" : "BUSY";
+    return [
+      name,
+      badge(look, words),
+      restartCount,
+      image ?? "–",
+      listed(resources?.requests),
+      listed(resources?.limits),
+    ];
+  });
+  return smallTable("Containers", ["Name", "State", "Restarts", "Image", "Requests", "Limits"], rows);
+}
+
+/** @param {ApiObject} object */
+function conditions({ status }) {
+  // A custom object's status may have any form.
+  const found = Array.isArray(status?.conditions)
+    ? status.conditions.filter((/** @type {Json} */ each) => each?.type)
+    : [];
+  const rows = found.map(
+    (/** @type {Json} */ { type, status, reason = "", message = "", lastTransitionTime }) => [
+      String(type),
+      String(status),
+      h(Age, { seconds: secondsOf(lastTransitionTime) }),
+      String(reason),
+      String(message),
+    ],
+  );
+  return smallTable("Conditions", ["Type", "Status", "For", "Reason", "Message"], rows);
+}
+
+/** @param {Subject} subject */
+export function SummaryTab(subject) {
+  const { kind, target, object, may } = subject;
+  const { namespace, uid } = object.metadata;
+  const [isPod, isNode] = ["Pod", "Node"].map((name) => !kind.group && kind.kind === name);
+  const pods = !isPod && may("list", "", "pods") && podsOf(kind, object);
+  const events = { fieldSelector: `involvedObject.uid=${uid}` };
+  return div(
+    { class: "stack" },
+    h(Why, subject),
+    div(
+      { class: "beside live" },
+      (isNode || kind.group === "apps" || kind.group === "batch") && h(OwnCard, { target }),
+      h(Facts, subject),
+    ),
+    isPod && containers(object),
+    pods &&
+      section(
+        null,
+        h2(null, "Pods"),
+        h(Table, {
+          kind: { ...PODS, ...DISCOVERED, kind: "Pod" },
+          namespace,
+          query: pods,
+          name: "Pods",
+          empty: "It has none.",
+        }),
+      ),
+    conditions(object),
+    may("list", "", "events") &&
+      uid &&
+      section(
+        null,
+        h2(null, "Events"),
+        group(
+          h(Table, {
+            kind: { ...EVENTS, ...DISCOVERED, kind: "Event" },
+            namespace: namespace ?? "default",
+            query: events,
+            name: "Events",
+            empty: "It has had none in the last hour.",
+          }),
+        ),
+      ),
+  );
+}

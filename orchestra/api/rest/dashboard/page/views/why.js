@@ -1,0 +1,98 @@
+/** Why an object is not as wanted: the masters' chain from it down to the cause, with what helps. */
+
+import { call, send } from "../lib/api.js";
+import { tags } from "../lib/dom.js";
+import { PODS, pathOf } from "../lib/kinds.js";
+import { withoutEscapes } from "../lib/logs.js";
+import { useLoad } from "../lib/signals.js";
+import { Age, Command, failure, icon, link, prose } from "../parts/bits.js";
+import { h } from "../vendor/preact.js";
+
+const { div, figcaption, figure, h2, li, ol, p, pre, section, span, strong, ul } = tags;
+
+const AGAIN_MS = 3000;
+const TAIL = { tailLines: 8, limitBytes: 4000 };
+
+/**
+ * The end of a container's log. It shows nothing if there is none, since the step stands without it.
+ * @param {{ step: Step }} props
+ */
+function LastLines({ step }) {
+  const { ref, container, log } = step;
+  const path = pathOf(PODS, ref.namespace, ref.name, "log");
+  const query = { ...TAIL, container, previous: log === "previous" };
+  const load = async (/** @type {AbortSignal} */ signal) => (await send(path, { query, signal })).text();
+  const text = useLoad(load, `${path}/${container}`, { version: step.text }).value?.trimEnd();
+  return text
+    ? figure(null, figcaption(null, "Its last lines"), pre({ tabIndex: 0 }, withoutEscapes(text)))
+    : null;
+}
+
+/** @param {Mark} event */
+function eventLine({ id, reason, text, count = 1, time }) {
+  const when = [count > 1 && `${count} times, last `, h(Age, { seconds: time, suffix: " ago" })];
+  return li({ key: id }, strong(null, reason), ` ${text} `, span({ class: "facts" }, when));
+}
+
+/**
+ * @param {Step} step
+ * @param {boolean} showsLog
+ */
+function stepItem(step, showsLog) {
+  const { depth = 0, ref, container, state, text, advice = [] } = step;
+  // The scheduler's hint is in the step's own words already.
+  const events = (step.events ?? []).filter((event) => event.warning);
+  return li(
+    { key: `${ref.kind}/${ref.name}/${container}`, class: state, style: { "--depth": depth } },
+    span({ class: "sign" }, icon(state)),
+    div(
+      null,
+      p(
+        { class: "about" },
+        container
+          ? ["Container ", strong(null, container)]
+          : [`${ref.kind} `, depth ? link(ref) : strong(null, ref.name)],
+      ),
+      p(null, prose(text)),
+      events.length > 0 && ul({ class: "events" }, events.map(eventLine)),
+      showsLog && step.log && h(LastLines, { step }),
+      advice.map(({ text, commands = [] }) =>
+        div(
+          { class: "advice" },
+          p(null, prose(text)),
+          commands.map((command) => h(Command, { text: command })),
+        ),
+      ),
+    ),
+  );
+}
+
+/** @param {import("./object.js").Subject} subject */
+export function Why({ target, object, may }) {
+  const { value, error } = useLoad(
+    (signal) => call("insight/v1/why", { query: { ...target }, signal }),
+    object.metadata.uid,
+    { everyMs: AGAIN_MS, version: object.metadata.resourceVersion },
+  );
+  /** @type {Step[]} */
+  const steps = value?.steps ?? [];
+  const [first] = steps;
+  if (!first) return failure(error);
+  if (steps.length === 1 && !first.advice && !first.events) {
+    return p(
+      { class: `notice ${first.state}`, role: "status" },
+      icon(first.state),
+      span(null, prose(first.text)),
+    );
+  }
+  const title =
+    first.state === "BAD" || first.state === "FAILED" ? "Why it is not as wanted" : "How it stands";
+  return section(
+    { class: "why card live", "aria-label": "Why" },
+    h2(null, title),
+    ol(
+      null,
+      steps.map((step) => stepItem(step, may("get", "", "pods/log"))),
+    ),
+  );
+}

@@ -1,0 +1,200 @@
+"""Board: what all overviews share. It runs while somebody looks, and publishes each change of the cluster."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from orchestra.aio.turns import aside_if
+from orchestra.base.clock import Clock
+from orchestra.base.errors import Unavailable
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.insight.cards import allocatable_of
+from orchestra.control.insight.census import Census
+from orchestra.objects import kinds
+from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.masters import master_findings
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core, storage
+from orchestra.pb import insight_v1_pb2 as pb
+
+LOADS_SECONDS: Final = 5.0
+# What no cache tells of, such as a master that has stopped, is looked at this often.
+_TICK_SECONDS: Final = 1.0
+# Changes that come closer together are published together.
+_APART_SECONDS: Final = 0.04
+_APART_SECONDS_MAX: Final = 2.0
+# After work of some length the board rests for this many times as long, which bounds its share of a core.
+_REST: Final = 20
+# A page that is loaded again finds the census still there.
+_LINGER_SECONDS: Final = 60.0
+# The findings about more machines than this are made in a thread.
+_FEW_MACHINES: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Masters:
+    """What the master that leads knows of the masters."""
+
+    own_name: str
+    # Returns all masters, or none if they keep their data in etcd.
+    members: Callable[[], Sequence[api.ClusterMember]] = tuple
+    # Returns when the last scheduled backup was taken: 0 before the first, None if none are scheduled.
+    last_backup: Callable[[], Awaitable[int | None]] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Machines:
+    """What the doctor finds in nodes and volumes, and the room of the nodes that are ready."""
+
+    of_nodes: Sequence[Finding] = ()
+    of_volumes: Sequence[Finding] = ()
+    allocatable: pb.Amounts | None = None
+
+
+def _examined(nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]) -> Machines:
+    rooms = [allocatable_of(node) for node in nodes if is_ready(node)]
+    total = {
+        field: sum(getattr(room, field) for room in rooms) for field in ("cores", "memory_bytes", "pods")
+    }
+    by_name = sorted(nodes, key=lambda node: node.metadata.name)
+    return Machines(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
+
+
+class Board:
+    """One for each term of a leader. Give `run` to a supervisor."""
+
+    def __init__(self, hub: AgentHub, masters: Masters, clock: Clock) -> None:
+        self.clock = clock
+        self._hub = hub
+        self._masters = masters
+        self.census = Census(hub.informers, clock)
+        self.machines = Machines()
+        self.masters: Sequence[pb.Master] = ()
+        self.master_findings: Sequence[Finding] = ()
+        self.backup_time: int | None = None
+        # Overviews add the processor time that they take, so that the board rests for theirs too.
+        self.spent_seconds = 0.0
+        self._viewers = 0
+        self._is_wanted = asyncio.Event()
+        # It is done once the state has changed. Its result says whether the board still runs.
+        self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._is_current = self._has_ended = False
+        self._examined = -1, 0.0
+        self._used: tuple[float, pb.Amounts] = -LOADS_SECONDS, pb.Amounts()
+
+    async def states(self) -> AsyncGenerator[None, None]:
+        """Yields when the state is first known, and after each change. Raises: Unavailable at the end."""
+        self._viewers += 1
+        self._is_wanted.set()
+        try:
+            # The first state is made after the call has begun, so that a caller finds its own writes.
+            self.census.changed.set()
+            awaited = self._next
+            while not self._has_ended and await asyncio.shield(awaited):
+                # A change that comes while the reader is busy completes this one.
+                awaited = self._next
+                if self._is_current:
+                    yield
+        finally:
+            self._viewers -= 1
+        raise Unavailable("this master leads no more; retry", retry_after_ms=100)
+
+    async def run(self) -> None:
+        """Keeps a census whenever somebody looks, until it is cancelled."""
+        self._has_ended = False
+        try:
+            while True:
+                await self._is_wanted.wait()
+                with contextlib.ExitStack() as stack:
+                    await self.census.follow(stack)
+                    await self._publish_changes()
+                self._is_wanted.clear()
+                self._forget()
+        finally:
+            self._has_ended = True
+            self._forget()
+            self._publish(is_running=False)
+
+    def _forget(self) -> None:
+        self.census.clear()
+        self.census, self._is_current, self._examined = (
+            Census(self._hub.informers, self.clock),
+            False,
+            (-1, 0),
+        )
+
+    def _publish(self, *, is_running: bool = True) -> None:
+        self._next.set_result(is_running)
+        self._next = asyncio.get_running_loop().create_future()
+
+    async def _publish_changes(self) -> None:
+        loop = asyncio.get_running_loop()
+        wanted_at, ticked_at = loop.time(), -_TICK_SECONDS
+        while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
+            wanted_at = loop.time() if self._viewers else wanted_at
+            self.census.changed.clear()
+            began = time.thread_time()
+            await self.census.settle()
+            # The first pass is long, and no reason to rest.
+            self.spent_seconds += (time.thread_time() - began) * self._is_current
+            await self._examine()
+            if not self._is_current or loop.time() >= ticked_at + _TICK_SECONDS:
+                ticked_at = loop.time()
+                await self._look_at_masters()
+            self._is_current = True
+            self._publish()
+            await asyncio.sleep(_APART_SECONDS)
+            spent, self.spent_seconds = self.spent_seconds, 0.0
+            await asyncio.sleep(min(spent * _REST, _APART_SECONDS_MAX) - _APART_SECONDS)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_TICK_SECONDS):
+                    await self.census.changed.wait()
+
+    async def _examine(self) -> None:
+        """Renews the findings about machines after a change. That of a large cluster rests in between."""
+        loop, (version, due) = asyncio.get_running_loop(), self._examined
+        if version == self.census.machines_version or loop.time() < due:
+            return
+        version, began = self.census.machines_version, loop.time()
+        nodes, volumes = (self._hub.informers.of(it).list() for it in (kinds.NODE, kinds.PERSISTENT_VOLUME))
+        is_long = len(nodes) + len(volumes) > _FEW_MACHINES
+        self.machines = await aside_if(is_long, lambda: _examined(nodes, volumes), "insight")
+        self._examined = version, loop.time() + (loop.time() - began) * _REST * is_long
+
+    async def _look_at_masters(self) -> None:
+        members = self._masters.members()
+        self.master_findings = list(master_findings(members, {}))
+        self.masters = [
+            pb.Master(
+                name=each.name or each.id, address=each.api_address, leads=each.leader, state=_state(each)
+            )
+            for each in sorted(members, key=lambda member: member.name)
+        ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+        if self._masters.last_backup is not None:
+            self.backup_time = await self._masters.last_backup()
+
+    def used_on(self, node: str) -> pb.Amounts | None:
+        """Returns what a node uses by its last heartbeat, or None while it sends none."""
+        beat = self._hub.usage(node)
+        return beat and pb.Amounts(cores=beat.cpu_millis / 1000, memory_bytes=beat.memory_bytes)
+
+    def used(self) -> pb.Amounts:
+        """Returns what all nodes use. The sum is at most LOADS_SECONDS old."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._used[0] + LOADS_SECONDS:
+            beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
+            cores, memory = sum(it.cpu_millis for it in beats) / 1000, sum(it.memory_bytes for it in beats)
+            self._used = now, pb.Amounts(cores=cores, memory_bytes=memory)
+        return self._used[1]
+
+
+def _state(member: api.ClusterMember) -> pb.State.ValueType:
+    if member.problem or not member.started or (member.HasField("active") and not member.active):
+        return pb.BAD
+    return pb.BUSY if member.learner else pb.WELL

@@ -1,0 +1,129 @@
+"""Notes who has changed what, at the master that took the write, and has the leader told soon after."""
+
+import asyncio
+import secrets
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Final, NamedTuple
+
+from orchestra.aio.slices import give_way
+from orchestra.base.clock import Clock
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.history.differences import changed_fields
+from orchestra.control.insight.refs import Name, controller_of
+from orchestra.objects import kinds
+from orchestra.objects.codec import to_json
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.store.objects.admission.contract import CREATE, DELETE, Operation, Plugin, Request
+
+log = get_logger("insight")
+
+# Programs write these all the time.
+_ROUTINE: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
+_ROUTINE_PARTS: Final = ("status", "binding")
+# A process tells the leader of this many changes each second, and counts the others.
+CHANGES_PER_SECOND: Final = 200
+_APART_SECONDS: Final = 0.5
+# It compares the objects of so many updates at once, and then of so many each second.
+_COMPARED_BURST: Final = 32
+_COMPARED_PER_SECOND: Final = 4
+_COMPARED_BYTES_MAX: Final = 64 << 10
+_UNSENT_MAX: Final = 1000
+
+
+class _Change(NamedTuple):
+    time_ns: int
+    user: str
+    reason: str
+    subject: Name
+    owner: Name | None
+    # The object before and after an update, if they are to be compared.
+    versions: tuple[ApiObject, ApiObject] | None
+
+
+class Changes(Plugin):
+    """Sees the writes of callers once they are stored. Give `run` to a supervisor.
+
+    `is_secret` says whether the values of a kind's objects must not be repeated.
+    """
+
+    needs_caller = True
+
+    def __init__(self, clock: Clock, is_secret: Callable[[Kind], bool]) -> None:
+        self._clock = clock
+        self._is_secret = is_secret
+        self._noted: list[_Change] = []
+        self._uncounted = 0
+        self._is_filled = asyncio.Event()
+        self._comparisons, self._compared_ns = float(_COMPARED_BURST), clock.monotonic_ns()
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        return kind not in _ROUTINE and subresource not in _ROUTINE_PARTS
+
+    def stored(self, request: Request, obj: ApiObject) -> None:
+        user = CALLER.get().user
+        if user.node:
+            return
+        self._is_filled.set()
+        if len(self._noted) >= CHANGES_PER_SECOND * _APART_SECONDS:
+            self._uncounted += 1
+            return
+        if request.operation is CREATE:
+            reason, versions = "Created", None
+        elif request.operation is DELETE:
+            reason, versions = "Deleted", None
+        else:
+            reason, versions = "Changed", (request.old, obj) if self._may_compare() else None
+        change = _Change(self._clock.wall_ns(), user.name, reason, Name.of(obj), controller_of(obj), versions)
+        self._noted.append(change)
+
+    def _may_compare(self) -> bool:
+        now_ns = self._clock.monotonic_ns()
+        earned = (now_ns - self._compared_ns) / NS_PER_SECOND * _COMPARED_PER_SECOND
+        self._comparisons, self._compared_ns = min(_COMPARED_BURST, self._comparisons + earned), now_ns
+        may = self._comparisons >= 1
+        self._comparisons -= may
+        return may
+
+    async def run(self, tell: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:
+        """Passes the changes to `tell`, which may raise an ApiError, until it is cancelled."""
+        unsent: deque[pb.Mark] = deque(maxlen=_UNSENT_MAX)
+        while True:
+            if not unsent:
+                await self._is_filled.wait()
+            self._is_filled.clear()
+            noted, uncounted, self._noted, self._uncounted = self._noted, self._uncounted, [], 0
+            for change in noted:
+                await give_way()
+                unsent.append(self._mark_of(change))
+            if uncounted:
+                unsent[
+                    -1
+                ].text = f"Callers made {uncounted} more changes at that moment, which are not listed."
+            del noted
+            try:
+                await tell(pb.HistoryPart(marks=unsent))
+                unsent.clear()
+            except ApiError as error:
+                log.debug("cannot tell the leader of changes now", why=error)
+            await asyncio.sleep(_APART_SECONDS)
+
+    def _mark_of(self, change: _Change) -> pb.Mark:
+        mark = pb.Mark(
+            id=secrets.token_hex(8),
+            time=change.time_ns / NS_PER_SECOND,
+            type=pb.Mark.CHANGE,
+            subject=change.subject.ref,
+            application=change.owner and change.owner.ref,
+            reason=change.reason,
+            user=change.user,
+        )
+        if change.versions and max(each.ByteSize() for each in change.versions) <= _COMPARED_BYTES_MAX:
+            old, new = change.versions
+            with_values = not self._is_secret(kinds.kind_of(new))
+            mark.fields.extend(changed_fields(to_json(old), to_json(new), with_values=with_values))
+        return mark

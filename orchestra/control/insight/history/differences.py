@@ -1,0 +1,72 @@
+"""Says which fields a write has changed, in a few short lines. Pure."""
+
+import json
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final
+
+FIELDS_MAX: Final = 8
+_VALUE_CHARS_MAX: Final = 80
+_PATH_CHARS_MAX: Final = 160
+_DEPTH_MAX: Final = 12
+_ABSENT: Final = object()
+# The masters change these with every write, or they repeat the rest.
+_NOISE: Final = frozenset(
+    (
+        "status",
+        "metadata.resourceVersion",
+        "metadata.generation",
+        "metadata.managedFields",
+        "metadata.annotations.kubectl.kubernetes.io/last-applied-configuration",
+    )
+)
+
+
+def changed_fields(old: dict[str, Any], new: dict[str, Any], *, with_values: bool) -> list[str]:
+    """Returns a line for each of the first fields in which two objects differ, as `spec.replicas: 3 → 5`."""
+    found = list(islice(_differences("", old, new, 0), FIELDS_MAX + 1))
+    lines = [
+        f"{path[:_PATH_CHARS_MAX]}: {_text(before)} → {_text(after)}"
+        if with_values
+        else path[:_PATH_CHARS_MAX]
+        for path, before, after in found[:FIELDS_MAX]
+    ]
+    return lines + ["and more"] * (len(found) > FIELDS_MAX)
+
+
+def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[str, Any, Any]]:
+    if old == new or path in _NOISE:
+        return
+    before, after = _parts(path, old), _parts(path, new)
+    if before is None or after is None or depth >= _DEPTH_MAX or not (before or after):
+        yield path, old, new
+    elif before == after:
+        yield path, "one order", "another"
+    else:
+        for part in {**before, **after}:
+            yield from _differences(part, before.get(part, _ABSENT), after.get(part, _ABSENT), depth + 1)
+
+
+def _parts(path: str, value: Any) -> dict[str, Any] | None:
+    """Returns the parts of a map or of a list of named items by their paths, and None for any other value."""
+    if value is _ABSENT:
+        return {}
+    if isinstance(value, dict):
+        return {f"{path}.{key}".lstrip("."): each for key, each in value.items()}
+    if isinstance(value, list) and all(isinstance(each, dict) and "name" in each for each in value):
+        named = {f"{path}[{each['name']}]": {**each, "name": _ABSENT} for each in value}
+        if len(named) == len(value) and all(len(each) > 1 for each in value):
+            return named
+    return None
+
+
+def _text(value: Any) -> str:
+    if value is _ABSENT:
+        return "none"
+    text = (
+        value
+        if isinstance(value, str) and value
+        else json.dumps(value, ensure_ascii=False, default=lambda _: "…")
+    )
+    text = " ".join(text[: 2 * _VALUE_CHARS_MAX].split()).encode(errors="replace").decode()
+    return text if len(text) <= _VALUE_CHARS_MAX else f"{text[: _VALUE_CHARS_MAX - 1]}…"

@@ -1,0 +1,224 @@
+"""One caller's overview: its window on the board, as far as its rights go, sent as changes."""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from contextlib import aclosing
+from itertools import islice, takewhile
+from typing import Any, Final, cast
+
+from orchestra.base.errors import BadRequest
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight import cards
+from orchestra.control.insight.board import LOADS_SECONDS, Board
+from orchestra.control.insight.census import Groups
+from orchestra.control.insight.refs import WORKLOAD_NAMED, WORKLOADS, Name
+from orchestra.control.insight.rights import MEMBERS, Rights
+from orchestra.control.why.words import as_sentence
+from orchestra.objects import kinds
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.kinds import Kind
+from orchestra.pb import insight_v1_pb2 as pb
+
+WINDOW_MAX: Final = 200
+PROBLEMS_MAX: Final = 20
+_SEARCH_CHARS_MAX: Final = 253
+_NAMED_MAX: Final = 6
+_SHOWN: Final = (
+    kinds.NODE,
+    kinds.POD,
+    kinds.SERVICE,
+    kinds.INGRESS,
+    kinds.PERSISTENT_VOLUME_CLAIM,
+    kinds.PERSISTENT_VOLUME,
+    *WORKLOADS,
+)
+
+
+async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
+    """Yields the overview for the current caller, and then its changes. Raises: ApiError."""
+    if max(each.limit for each in (request.nodes, request.applications, request.volumes)) > WINDOW_MAX:
+        raise BadRequest(f"a window has at most {WINDOW_MAX} cards: ask for the others with an offset")
+    if len(request.search) > _SEARCH_CHARS_MAX:
+        raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
+    rights, namespace = Rights(), request.application.namespace or request.namespace
+    listed = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
+    viewer = _Viewer(
+        board,
+        request,
+        namespace,
+        listed,
+        await rights.lists(kinds.POD),
+        await rights.has(MEMBERS),
+        rights.hidden,
+    )
+    loop, sent_at = asyncio.get_running_loop(), 0.0
+    async with aclosing(board.states()) as states:
+        async for _ in states:
+            began = time.thread_time()
+            update = viewer.update()
+            board.spent_seconds += (time.thread_time() - began) * viewer.has_begun
+            viewer.has_begun = True
+            if update.ListFields() or loop.time() >= sent_at + LOADS_SECONDS:
+                sent_at, update.now = loop.time(), board.clock.wall_ns() / NS_PER_SECOND
+                yield update
+            if not request.watch:
+                return
+
+
+class _Section:
+    """One list of an overview: what matches, and what its caller has been sent."""
+
+    def __init__(
+        self, window: pb.Window, matches: Callable[[Name], bool], fill: cards.Fill, hidden: Iterable[str]
+    ) -> None:
+        self._window = window
+        self.matches = matches
+        self._fill = fill
+        # The fields of a card that the caller may not see.
+        self._hidden: list[Any] = list(hidden)
+        self._version = -1
+        self._listing: pb.Listing | None = None
+        self.names: list[Name] = []
+        self._sent: dict[Name, pb.Card] = {}
+
+    def update(self, board: Board, groups: Groups, update: pb.OverviewUpdate, listing: pb.Listing) -> None:
+        """Adds the changed cards to `update`, and fills `listing` if the window has others now."""
+        if self._version != groups.version:
+            self._version, window = groups.version, self._window
+            matching = [name for _, _, name in groups.order if self.matches(name)]
+            self.names = matching[window.offset : window.offset + window.limit]
+            new = pb.Listing(total=len(matching), keys=[name.key for name in self.names])
+            if new != self._listing:
+                self._listing = new
+                listing.SetInParent()
+                listing.MergeFrom(new)
+        sent, self._sent = self._sent, {}
+        for name in self.names:
+            card = self._sent[name] = cards.card_of(board.census, name, groups.by_name[name], self._fill)
+            if (before := sent.get(name)) is not card and before != card:
+                update.cards.append(card)
+                for field in self._hidden:
+                    update.cards[-1].ClearField(field)
+
+
+class _Viewer:
+    """Makes the updates of one overview. `listed` has the kinds that its caller may list in the namespace."""
+
+    def __init__(
+        self,
+        board: Board,
+        request: pb.OverviewRequest,
+        namespace: str,
+        listed: set[Kind],
+        sees_all_pods: bool,
+        sees_masters: bool,
+        hidden: list[str],
+    ) -> None:
+        self._board = board
+        self._namespace = namespace
+        self._listed = listed
+        self._sees_masters = sees_masters
+        self._hidden = hidden
+        self.has_begun = False
+        self._summary: pb.Summary | None = None
+        self._loads_due = 0.0
+        search = request.search.strip().lower()
+        only = Name.in_ref(request.application) if request.application.name else None
+
+        def is_listed(kind: Kind) -> Callable[[Name], bool]:
+            is_seen, scope = kind in listed and only is None, namespace * kind.namespaced
+            return lambda name: is_seen and search in name.name and scope in ("", name.namespace)
+
+        def is_application(name: Name) -> bool:
+            return search in name.name and only in (None, name) and self._sees_application(name)
+
+        pods = ("pods", "pod_count", "requested") * (not sees_all_pods)
+        addresses = ("addresses",) * (not listed.issuperset((kinds.SERVICE, kinds.INGRESS)))
+        copies = ("node", "copies") * (kinds.PERSISTENT_VOLUME not in listed)
+        self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, pods)
+        self._applications = _Section(request.applications, is_application, cards.fill_application, addresses)
+        self._claims = _Section(
+            request.volumes, is_listed(kinds.PERSISTENT_VOLUME_CLAIM), cards.fill_claim, copies
+        )
+
+    def _sees_kind(self, kind: str, group: str) -> bool:
+        return kinds.POD in self._listed and WORKLOAD_NAMED.get((group, kind), kinds.POD) in self._listed
+
+    def _sees_application(self, name: Name) -> bool:
+        return self._namespace in ("", name.namespace) and self._sees_kind(name.kind, name.group)
+
+    def update(self) -> pb.OverviewUpdate:
+        """Returns what has changed since the last call."""
+        board, census, update = self._board, self._board.census, pb.OverviewUpdate()
+        if (summary := self._summarize()) != self._summary:
+            self._summary = summary
+            update.summary.CopyFrom(summary)
+            update.summary.SetInParent()
+        self._nodes.update(board, census.nodes, update, update.nodes)
+        self._applications.update(board, census.applications, update, update.applications)
+        self._claims.update(board, census.claims, update, update.volumes)
+        now = asyncio.get_running_loop().time()
+        if kinds.NODE in self._listed and (now >= self._loads_due or update.HasField("nodes")):
+            self._loads_due = now + LOADS_SECONDS
+            update.loads.add(used=board.used(), allocatable=board.machines.allocatable)
+            for name in self._nodes.names:
+                update.loads.add(key=name.key, used=board.used_on(name.name))
+        return update
+
+    def _summarize(self) -> pb.Summary:
+        board, census = self._board, self._board.census
+        summary = pb.Summary(hidden=self._hidden)
+        if kinds.NODE in self._listed:
+            summary.nodes.update(_by_state((key[2], n) for key, n in census.nodes.counts.get("", {}).items()))
+        if kinds.POD in self._listed:
+            summary.pods.update(_by_state(census.pod_counts.get(self._namespace, Counter()).items()))
+            counts = census.applications.counts.get(self._namespace, {}).items()
+            summary.applications.update(_by_state((it[2], n) for it, n in counts if self._sees_kind(*it[:2])))
+        if self._sees_masters:
+            summary.masters.extend(board.masters)
+            if board.backup_time is not None:
+                summary.backup_time = board.backup_time
+        problems = sorted(self._problems(), key=lambda problem: problem.state != pb.BAD)
+        summary.problems.extend(problems[:PROBLEMS_MAX])
+        return summary
+
+    def _problems(self) -> Iterator[pb.Problem]:
+        board, census = self._board, self._board.census
+        if self._sees_masters:
+            is_bad = any(each.state == pb.BAD for each in board.masters)
+            yield from (_problem(each, is_bad=is_bad) for each in board.master_findings)
+        if kinds.NODE in self._listed:
+            yield from self._named(census.nodes, lambda name: True)
+            yield from map(_problem, board.machines.of_nodes)
+        yield from self._named(census.applications, self._sees_application)
+        if kinds.PERSISTENT_VOLUME in self._listed:
+            yield from (_problem(each, is_bad=True) for each in board.machines.of_volumes[:_NAMED_MAX])
+
+    def _named(self, groups: Groups, is_seen: Callable[[Name], bool]) -> Iterator[pb.Problem]:
+        """Yields a problem for each of the first groups that are BAD."""
+        bad = (name for _, _, name in takewhile(lambda rank: not rank[0], groups.order))
+        for name in islice(filter(is_seen, bad), _NAMED_MAX):
+            group = groups.by_name[name]
+            assert group.verdict is not None
+            text = group.verdict.status
+            if name.namespace and group.counts[pb.BAD] and name.kind != kinds.POD.kind:
+                worst = next(row.verdict for row in group.pods.values() if row.verdict.state == pb.BAD)
+                text += f" ({worst.status})"
+            yield pb.Problem(state=pb.BAD, text=text, subject=name.ref)
+
+
+def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
+    total: Counter[str] = Counter()
+    for state, count in counts:
+        total[pb.State.Name(cast("Any", state))] += count
+    return +total
+
+
+def _problem(finding: Finding, *, is_bad: bool = False) -> pb.Problem:
+    return pb.Problem(
+        state=pb.BAD if is_bad or finding.is_fatal else pb.BUSY,
+        text=f"{as_sentence(finding.problem)}.",
+        remedy=f"{as_sentence(finding.remedy)}.",
+    )

@@ -1,0 +1,78 @@
+"""Names objects in the answers, and finds the application to which an object belongs. Pure."""
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from orchestra.objects import kinds
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.pb import insight_v1_pb2 as pb
+
+WORKLOADS: Final = (
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+    kinds.REPLICA_SET,
+    kinds.REPLICATION_CONTROLLER,
+    kinds.JOB,
+    kinds.CRON_JOB,
+)
+WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
+# The workloads that another one makes, each with the kind of that one.
+_MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
+
+# Returns a cached object by its kind, namespace and name, or None.
+Find = Callable[[Kind, str, str], ApiObject | None]
+
+
+class Name(NamedTuple):
+    """A Ref that can be a key. Its order is that in which people look for things."""
+
+    namespace: str
+    name: str
+    kind: str
+    group: str = ""
+
+    @classmethod
+    def of(cls, obj: ApiObject) -> "Name":
+        kind = kind_of(obj)
+        return cls(obj.metadata.namespace, obj.metadata.name, kind.kind, kind.group)
+
+    @classmethod
+    def in_ref(cls, ref: pb.Ref) -> "Name":
+        return cls(ref.namespace, ref.name, ref.kind, ref.group)
+
+    @property
+    def ref(self) -> pb.Ref:
+        return pb.Ref(group=self.group, kind=self.kind, namespace=self.namespace, name=self.name)
+
+    @property
+    def key(self) -> str:
+        """The key of the object's card."""
+        return f"{self.kind}.{self.group}/{self.namespace}/{self.name}"
+
+    @property
+    def workload(self) -> Kind | None:
+        """The kind, if it is a built-in workload."""
+        return WORKLOAD_NAMED.get((self.group, self.kind))
+
+
+def controller_of(obj: ApiObject) -> Name | None:
+    """Returns the object's controller. A static pod has none, although its node owns it."""
+    for each in obj.metadata.ownerReferences:
+        if each.controller and each.kind != kinds.NODE.kind:
+            return Name(obj.metadata.namespace, each.name, each.kind, each.apiVersion.rpartition("/")[0])
+    return None
+
+
+def application_of(name: Name, find: Find) -> Name:
+    """Returns the Deployment of a ReplicaSet and the CronJob of a Job. Any other object stands for itself."""
+    kind = name.workload
+    if kind is None or kind not in _MAKERS or (found := find(kind, name.namespace, name.name)) is None:
+        return name
+    return maker_of(found) or name
+
+
+def maker_of(workload: ApiObject) -> Name | None:
+    """Returns the workload that has made this one, if a built-in one has."""
+    maker, owner = _MAKERS.get(kind_of(workload)), controller_of(workload)
+    return owner if maker is not None and owner is not None and owner.workload is maker else None

@@ -1,0 +1,189 @@
+"""Judges how a pod, an application, a node or a volume is doing. Pure."""
+
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import BadRequest
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects import kinds, volumes
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.pods.placement import unplaced_message
+from orchestra.objects.pods.readiness import is_doubted, is_ready
+from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.strategies.pod import summary_of
+from orchestra.objects.volumes.copies import Copies, read_copies, title
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.rollouts import progress_of
+from orchestra.objects.workloads.sleeping import waking_replicas
+from orchestra.pb import batch, core, storage
+from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, State
+
+# A pod that is not ready after this long needs somebody, although nothing has failed.
+PATIENCE_NS: Final = 120 * NS_PER_SECOND
+# A container that keeps crashing is ready for moments. Its pod is well once it has run for this long.
+STEADY_NS: Final = 60 * NS_PER_SECOND
+_STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
+_PRESSURES: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+
+
+class Verdict(NamedTuple):
+    """A state, and a few words for it."""
+
+    state: State.ValueType
+    status: str
+    # The time at which the verdict changes although the object does not, or 0.
+    due_ns: int = 0
+
+
+def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
+    """Judges a pod. Its status is that of `get pods`, unless that would hide a fault."""
+    status, _, restarts, restarted_ns = summary_of(pod)
+    status, phase = sys.intern(status), pod.status.phase
+    if phase in ("Succeeded", "Failed"):
+        return Verdict(IDLE if phase == "Succeeded" else FAILED, status)
+    if pod.metadata.HasField("deletionTimestamp"):
+        return Verdict(LEAVING, status)
+    if is_ready(pod):
+        if restarts > 1 and now_ns < restarted_ns + STEADY_NS:
+            return Verdict(BAD, "Restarting", restarted_ns + STEADY_NS)
+        return Verdict(WELL, status)
+    if is_doubted(pod):
+        return Verdict(BAD, "NodeLost")
+    if status == "SchedulingGated":
+        return Verdict(BUSY, status)
+    if not pod.spec.nodeName and unplaced_message(pod):
+        return Verdict(BAD, "Unschedulable")
+    if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
+        return Verdict(BAD, status)
+    due_ns = _unready_since_ns(pod) + PATIENCE_NS
+    status = "NotReady" if status == "Running" else status
+    return Verdict(BUSY, status, due_ns) if now_ns < due_ns else Verdict(BAD, status)
+
+
+def _unready_since_ns(pod: core.Pod) -> int:
+    changes = (time_ns(each.lastTransitionTime) for each in pod.status.conditions if each.type == "Ready")
+    return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
+
+
+def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
+    """Judges a workload. `pods` counts its pods by their states, and `made` has a CronJob's Jobs."""
+    kind = kind_of(obj)
+    if obj.metadata.HasField("deletionTimestamp"):
+        return Verdict(LEAVING, "Being deleted")
+    if kind is kinds.JOB:
+        return _of_job(obj, pods)
+    if kind is kinds.CRON_JOB:
+        return _of_cron_job(obj, pods, made)
+    progress, ready = progress_of(obj), pods.get(WELL, 0)
+    counted = f"{ready} of {progress.wanted} ready"
+    if (
+        pods.get(BAD)
+        or refusal_of(obj)
+        or (pods.get(FAILED) and ready < progress.wanted and not pods.get(BUSY))
+    ):
+        return Verdict(BAD, counted)
+    if not progress.wanted and not ready and progress.complete:
+        if kind is kinds.DAEMON_SET:
+            return Verdict(IDLE, "Wanted on no node")
+        return Verdict(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
+    if progress.complete and ready >= progress.wanted:
+        return Verdict(WELL, counted)
+    if kind is kinds.DEPLOYMENT and obj.spec.paused:
+        return Verdict(BUSY, f"Paused, {counted}")
+    updated = updated_pods(obj)
+    return Verdict(
+        BUSY, counted if updated is None else f"Rolling out, {updated} of {progress.wanted} updated"
+    )
+
+
+def updated_pods(obj: ApiObject) -> int | None:
+    """Returns how many pods have the workload's present template, or None if no pod has another."""
+    kind, status = kind_of(obj), obj.status
+    if kind is kinds.DAEMON_SET:
+        updated, pods = status.updatedNumberScheduled, status.currentNumberScheduled
+    elif kind in (kinds.DEPLOYMENT, kinds.STATEFUL_SET):
+        updated, pods = status.updatedReplicas, status.replicas
+    else:
+        return None
+    return int(updated) if updated < pods else None
+
+
+def refusal_of(obj: ApiObject) -> str:
+    """Returns the message of a condition by which a workload's controller has given up or is refused."""
+    for each in obj.status.conditions:
+        if (each.type, each.status) == (
+            "ReplicaFailure",
+            "True",
+        ) or each.reason == "ProgressDeadlineExceeded":
+            return str(each.message or each.reason)
+    return ""
+
+
+def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Verdict:
+    if (end := jobs.end_of(job)) is not None:
+        return (
+            Verdict(IDLE, "Complete") if end.type == jobs.COMPLETE else Verdict(BAD, f"Failed: {end.reason}")
+        )
+    if job.spec.suspend:
+        return Verdict(IDLE, "Suspended")
+    done = f"{job.status.succeeded} of {job.spec.completions or 1} done"
+    return Verdict(BAD if pods.get(BAD) else WELL if pods.get(WELL) else BUSY, done)
+
+
+def last_ended(made: Sequence[batch.Job]) -> batch.Job | None:
+    """Returns the newest of a CronJob's Jobs that has ended."""
+    ended = (each for each in made if jobs.end_of(each) is not None)
+    return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
+
+
+def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], made: Sequence[batch.Job]) -> Verdict:
+    if pods.get(BAD):
+        return Verdict(BAD, "Its run is stuck")
+    if cron_job.spec.suspend:
+        return Verdict(IDLE, "Suspended")
+    if (last := last_ended(made)) is not None and _of_job(last, {}).state == BAD:
+        return Verdict(BAD, "Its last run has failed")
+    return (
+        Verdict(WELL, "Running") if cron_job.status.active else Verdict(IDLE, f"Schedule {cron_job.spec.schedule}")
+    )
+
+
+def of_pods(pods: Mapping[int, int]) -> Verdict:
+    """Judges the pods of a controller that is no built-in workload, by the counts of their states."""
+    state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods.get(each)), IDLE)
+    running = sum(pods.get(each, 0) for each in (BAD, BUSY, WELL))
+    return Verdict(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
+
+
+def of_node(node: core.Node) -> Verdict:
+    """Judges a node."""
+    if not is_ready(node):
+        return Verdict(BAD, "Not ready")
+    for each in node.status.conditions:
+        if each.type in _PRESSURES and each.status == "True":
+            return Verdict(BAD, each.type)
+    return Verdict(IDLE, "Cordoned") if node.spec.unschedulable else Verdict(WELL, "Ready")
+
+
+def copies_of(volume: storage.PersistentVolume) -> Copies:
+    """Returns a volume's record of copies. A damaged one is empty here, and a finding of the doctor."""
+    try:
+        return read_copies(volume)
+    except BadRequest:
+        return Copies()
+
+
+def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume | None) -> Verdict:
+    """Judges a claim, with the volume that is bound to it."""
+    phase = claim.status.phase
+    if claim.metadata.HasField("deletionTimestamp"):
+        return Verdict(LEAVING, "Being deleted")
+    if volume is None or phase != "Bound":
+        return Verdict(BAD if phase == "Lost" else IDLE, phase or "Pending")
+    if any(volume_findings([volume])):
+        return Verdict(BAD, "At risk")
+    if volumes.node_of(volume) and (task := copies_of(volume).task) is not None:
+        return Verdict(BUSY, title(task).capitalize())
+    return Verdict(WELL, phase)

@@ -1,0 +1,77 @@
+"""Term: all that the leader runs for the service Insight during one term."""
+
+import asyncio
+from collections import OrderedDict
+from typing import Any, Final
+
+from orchestra.aio.loading import load
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.errors import BadRequest
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.insight.board import Board, Masters
+from orchestra.control.insight.history.marking import Marker
+from orchestra.control.insight.history.memory import History
+from orchestra.control.insight.history.sampling import Sampler
+from orchestra.control.insight.rights import Rights
+from orchestra.objects.pods.placement import unplaced_message
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes, User
+from orchestra.store.objects import ObjectStore
+
+# Advice takes a rehearsal of the whole cluster, so a page that asks again gets the same for this long.
+_ADVICE_SECONDS: Final = 20.0
+_ADVICE_KEPT: Final = 64
+
+
+class Term:
+    """`usage` has the methods of the service Metrics."""
+
+    def __init__(
+        self, objects: ObjectStore, hub: AgentHub, history: History, masters: Masters, usage: Any
+    ) -> None:
+        self._objects = objects
+        self._hub = hub
+        self._history = history
+        self._usage = usage
+        self.board = Board(hub, masters, objects.clock)
+        self.marker = Marker(history, objects, hub.informers, masters.own_name)
+        self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
+
+    async def run(self, interval_seconds: float) -> None:
+        """Runs until it is cancelled. With an interval of 0 no samples are taken."""
+        async with Supervisor("insight", rng=self._objects.rng) as supervisor:
+            supervisor.start("overview", self.board.run)
+            supervisor.start("marks", self.marker.run)
+            if interval_seconds:
+                sampler = Sampler(self._history, self._hub, self._objects.clock, interval_seconds)
+                supervisor.start("samples", sampler.run)
+            await supervisor.failed()
+
+    async def why(self, ref: pb.Ref) -> pb.Explanation:
+        """Explains an object to the current caller. Raises: ApiError."""
+        kind = self._objects.kinds.in_group(ref.group, ref.kind)
+        if kind is None or not ref.name:
+            raise BadRequest(f'name an object by its group, kind and name: "{ref.kind[:64]}" is none')
+        namespace = ref.namespace if kind.namespaced else ""
+        await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, ref.name))
+        obj, rights = await self._objects.get(kind, namespace, ref.name), Rights()
+        chain = (await load("orchestra.control.insight.why.chain")).Chain(
+            self._objects, self._hub.informers, rights, lambda pod: self._advise(pod, rights)
+        )
+        explanation: pb.Explanation = await chain.explain(obj)
+        return explanation
+
+    async def _advise(self, pod: core.Pod, rights: Rights) -> pb.Step | None:
+        key, now = (
+            (CALLER.get().user, pod.metadata.uid, unplaced_message(pod)),
+            asyncio.get_running_loop().time(),
+        )
+        if (known := self._advice.get(key)) is None or known[0] < now:
+            placement = await load("orchestra.control.insight.why.placement")
+            known = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
+            self._advice[key] = known
+            if len(self._advice) > _ADVICE_KEPT:
+                self._advice.popitem(last=False)
+        return known[1]

@@ -1,0 +1,298 @@
+"""Follows an object that is not as wanted down to the causes, through the leader's caches."""
+
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final
+
+from orchestra.aio.slices import give_way
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight import states
+from orchestra.control.insight.addresses import selects
+from orchestra.control.insight.history.marking import mark_of
+from orchestra.control.insight.refs import WORKLOADS, Name, application_of, controller_of
+from orchestra.control.insight.rights import Rights
+from orchestra.control.insight.why.containers import command, container_steps, sentence
+from orchestra.control.scheduling.advice.words import counted
+from orchestra.objects import kinds, volumes
+from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
+from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.network.exposing import addresses_of, routes_of
+from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
+from orchestra.objects.pods.readiness import gates_of, is_doubted
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.revisions import newest_of, revision_of
+from orchestra.objects.workloads.rollouts import progress_of
+from orchestra.objects.workloads.sleeping import waking_replicas
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.informer import BY_CONTROLLER, Informers
+from orchestra.store.objects import ObjectStore
+
+# So many pods with different faults are explained, and so many warnings are shown of each object.
+_FAULTS_MAX: Final = 3
+_EVENTS_MAX: Final = 3
+_UNWELL: Final = (pb.BAD, pb.BUSY, pb.FAILED)
+
+# Returns the scheduler's reasons and advice for a pod without a node, or None if it has none to give.
+Advise = Callable[[core.Pod], Awaitable[pb.Step | None]]
+Judged = list[tuple[core.Pod, states.Verdict]]
+
+
+class Chain:
+    """One explanation. Its steps stop at the objects that the caller may not list."""
+
+    def __init__(self, objects: ObjectStore, informers: Informers, rights: Rights, advise: Advise) -> None:
+        self._objects = objects
+        self._informers = informers
+        self._find = informers.find
+        self._rights = rights
+        self._advise = advise
+        self._now_ns = objects.clock.wall_ns()
+        self._steps: list[pb.Step] = []
+
+    async def explain(self, obj: ApiObject) -> pb.Explanation:
+        """Returns the steps for an object. There are none if its kind has no explanation."""
+        explainers: dict[Kind, Callable[[ApiObject, int], Awaitable[None]]] = {
+            **dict.fromkeys(WORKLOADS, self._workload),
+            kinds.POD: self._pod,
+            kinds.NODE: self._node,
+            kinds.PERSISTENT_VOLUME_CLAIM: self._claim,
+            kinds.SERVICE: self._service,
+            kinds.INGRESS: self._ingress,
+        }
+        if (explainer := explainers.get(kind_of(obj))) is not None:
+            await explainer(obj, 0)
+        return pb.Explanation(steps=self._steps)
+
+    async def _visible(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+        return self._find(kind, namespace, name) if await self._rights.lists(kind, namespace) else None
+
+    async def _made_by(self, owner: ApiObject, kind: Kind) -> list[ApiObject]:
+        if not await self._rights.lists(kind, owner.metadata.namespace):
+            return []
+        return [each async for each in self._informers.of(kind).each_in(BY_CONTROLLER, owner.metadata.uid)]
+
+    async def _events(self, obj: ApiObject) -> list[pb.Mark]:
+        """Returns an object's warnings and the scheduler's hint, the newest first."""
+        namespace = obj.metadata.namespace or "default"
+        if not await self._rights.lists(kinds.EVENT, namespace):
+            return []
+        about = FieldSelector((FieldRequirement("involvedObject.uid", obj.metadata.uid),))
+        found = (await self._objects.list(kinds.EVENT, namespace, fields=about, limit=500)).items
+        marks = (mark_of(each, self._now_ns / NS_PER_SECOND) for each in found)
+        return sorted(
+            (it for it in marks if it.warning or it.reason == NEAREST_NODE), key=lambda it: -it.time
+        )
+
+    async def _add(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
+        step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
+        self._steps.append(step)
+        if state in _UNWELL:
+            step.events.extend((await self._events(obj))[:_EVENTS_MAX])
+        return step
+
+    async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
+        judged = []
+        for pod in pods:
+            await give_way(for_answer=True)
+            judged.append((pod, states.of_pod(pod, self._now_ns)))
+        return judged
+
+    async def _workload(self, obj: ApiObject, depth: int) -> None:
+        kind = kind_of(obj)
+        part = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}.get(kind)
+        parts = await self._made_by(obj, part) if part else [obj]
+        pods = {each.metadata.uid: await self._judged(await self._made_by(each, kinds.POD)) for each in parts}
+        counts: Counter[int] = Counter(verdict.state for judged in pods.values() for _, verdict in judged)
+        if kind not in (kinds.JOB, kinds.CRON_JOB) and not any(pods.values()):
+            # The caller may not see the pods, so the workload's own count stands for them.
+            counts[pb.WELL] = progress_of(obj).available
+        verdict = states.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
+        step = await self._add(obj, depth, verdict.state, _workload_text(obj, verdict, counts[pb.WELL]))
+        if verdict.state not in _UNWELL:
+            return
+        if part is None:
+            await self._pods(pods[obj.metadata.uid], depth + 1)
+            return
+        newest = newest_of(obj, parts) if kind is kinds.DEPLOYMENT else states.last_ended(parts)
+        if kind is kinds.DEPLOYMENT and obj.spec.paused:
+            step.advice.add(text="Resume it.", commands=[command("rollout resume", Name.of(obj))])
+        elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and states.updated_pods(obj) is not None:
+            text = "If the new revision is at fault, go back to the one before."
+            step.advice.add(text=text, commands=[command("rollout undo", Name.of(obj))])
+        for each in sorted(parts, key=lambda each: each is not newest):
+            is_stuck = any(its.state == pb.BAD for _, its in pods[each.metadata.uid])
+            if (each is newest or is_stuck) and len(self._steps) < 4 * _FAULTS_MAX:
+                await self._workload(each, depth + 1)
+
+    async def _pods(self, judged: Judged, depth: int) -> None:
+        """Explains one pod for each of the worst faults."""
+        alike: defaultdict[tuple[int, str], list[core.Pod]] = defaultdict(list)
+        for pod, verdict in judged:
+            if verdict.state in _UNWELL:
+                alike[_UNWELL.index(verdict.state), verdict.status].append(pod)
+        for _, pods in sorted(alike.items())[:_FAULTS_MAX]:
+            await self._pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
+
+    async def _pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
+        state, status, _ = states.of_pod(pod, self._now_ns)
+        step = await self._add(pod, depth, state, _pod_text(pod, state, status))
+        if others:
+            step.text += f" The same holds for {counted(others, 'other pod')}."
+        if state == pb.WELL or state == pb.IDLE:
+            return
+        events = await self._events(pod)
+        if not pod.spec.nodeName:
+            await self._unplaced(pod, step, events)
+        elif is_doubted(pod) or state == pb.LEAVING:
+            node = await self._visible(kinds.NODE, "", pod.spec.nodeName)
+            if node is not None and states.of_node(node).state == pb.BAD:
+                await self._node(node, depth + 1)
+        else:
+            owner = controller_of(pod)
+            application = Name.of(pod) if owner is None else application_of(owner, self._find)
+            for each in container_steps(pod, application, events):
+                each.depth = depth + 1
+                self._steps.append(each)
+        await self._claims_of(pod, depth + 1)
+
+    async def _unplaced(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
+        if not (message := unplaced_message(pod)) and not pod.spec.schedulingGates:
+            return
+        if (advice := await self._advise(pod)) is None:
+            nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
+            advice = pb.Step(text=sentence(nearest.partition(" See: ")[0] or message))
+            advice.advice.add(text="See it node by node.", commands=[command("why", Name.of(pod))])
+        step.text += f" {advice.text}"
+        step.advice.extend(advice.advice)
+
+    async def _claims_of(self, pod: core.Pod, depth: int) -> None:
+        kind, namespace = kinds.PERSISTENT_VOLUME_CLAIM, pod.metadata.namespace
+        for name in (
+            volumes.claim_names(pod)[:_FAULTS_MAX] if await self._rights.lists(kind, namespace) else ()
+        ):
+            if (claim := self._find(kind, namespace, name)) is None:
+                self._missing(Name(namespace, name, kind.kind), depth)
+            elif states.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
+                await self._claim(claim, depth)
+
+    def _missing(self, name: Name, depth: int) -> None:
+        self._steps.append(pb.Step(depth=depth, ref=name.ref, state=pb.BAD, text="It does not exist."))
+
+    def _volume_of(self, claim: ApiObject) -> ApiObject | None:
+        return self._find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
+
+    async def _claim(self, claim: ApiObject, depth: int) -> None:
+        volume = self._volume_of(claim)
+        state, status, _ = states.of_claim(claim, volume)
+        if state == pb.IDLE:
+            events = await self._events(claim)
+            text = "It has no volume yet." + " It gets one with its first pod." * (not events)
+            await self._add(claim, depth, pb.BAD if events else state, text)
+            return
+        step = await self._add(
+            claim, depth, state, "It has its volume." if state == pb.WELL else f"{status}."
+        )
+        if volume is not None and await self._rights.lists(kinds.PERSISTENT_VOLUME):
+            _add_findings(step, volume_findings([volume]))
+
+    async def _node(self, node: core.Node, depth: int) -> None:
+        state, status, _ = states.of_node(node)
+        ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
+        text = f"It is not ready. {sentence(ready)}" if status == "Not ready" else "It is ready."
+        step = await self._add(node, depth, state, text)
+        _add_findings(step, node_findings([node]))
+        if state == pb.WELL and step.advice:
+            step.state = pb.BUSY
+
+    async def _service(self, service: core.Service, depth: int) -> None:
+        namespace = service.metadata.namespace
+        if not service.spec.selector or not await self._rights.lists(kinds.POD, namespace):
+            return
+        pods, selected = self._informers.of(kinds.POD), []
+        for name in pods.names(namespace):
+            await give_way(for_answer=True)
+            if (pod := pods.get(namespace, name)) is not None and selects(service, pod.metadata.labels):
+                selected.append(pod)
+        judged = await self._judged(selected)
+        if ready := sum(verdict.state == pb.WELL for _, verdict in judged):
+            await self._add(service, depth, pb.WELL, f"It leads to {counted(ready, 'ready pod')}.")
+        elif judged:
+            await self._add(service, depth, pb.BAD, "None of its pods is ready, so it answers nobody.")
+            await self._pods(judged, depth + 1)
+        elif self._sleeps(service):
+            await self._add(service, depth, pb.IDLE, "Its pods sleep, and wake at a connection.")
+        else:
+            labels = ",".join(f"{key}={value}" for key, value in sorted(service.spec.selector.items()))
+            await self._add(
+                service, depth, pb.BAD, f"No pod has the labels `{labels}`, so it answers nobody."
+            )
+
+    def _sleeps(self, service: core.Service) -> bool:
+        return any(
+            waking_replicas(each) and selects(service, each.spec.template.metadata.labels)
+            for kind in (kinds.DEPLOYMENT, kinds.STATEFUL_SET)
+            for each in self._informers.of(kind).list(service.metadata.namespace)
+        )
+
+    async def _ingress(self, ingress: ApiObject, depth: int) -> None:
+        namespace, addresses = ingress.metadata.namespace, addresses_of(ingress)
+        text = f"It is served at {', '.join(addresses[:3])}." if addresses else "It has no address yet."
+        step = await self._add(ingress, depth, pb.WELL if addresses else pb.BUSY, text)
+        first = len(self._steps)
+        names = dict.fromkeys(route.service for route in routes_of(ingress) if route.service)
+        for name in (
+            list(names)[: 2 * _FAULTS_MAX] if await self._rights.lists(kinds.SERVICE, namespace) else ()
+        ):
+            if (service := self._find(kinds.SERVICE, namespace, name)) is None:
+                self._missing(Name(namespace, name, kinds.SERVICE.kind), depth + 1)
+            else:
+                await self._service(service, depth + 1)
+        if any(each.state == pb.BAD for each in self._steps[first:]):
+            step.state, step.text = pb.BAD, f"{step.text} Some of its routes lead nowhere."
+
+
+def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
+    for each in findings:
+        step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
+
+
+def _workload_text(obj: ApiObject, verdict: states.Verdict, ready: int) -> str:
+    kind = kind_of(obj)
+    if kind is kinds.JOB and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
+        return f"It has failed. {sentence(end.message or end.reason)}"
+    if kind in (kinds.JOB, kinds.CRON_JOB) or verdict.state in (pb.IDLE, pb.LEAVING):
+        return f"{verdict.status}."
+    wanted, updated = progress_of(obj).wanted, states.updated_pods(obj)
+    who = f"Revision {revision_of(obj)}" if kind is kinds.REPLICA_SET and revision_of(obj) else "It"
+    parts = [f"{who} wants {counted(wanted, 'pod')}, and {ready} {'is' if ready == 1 else 'are'} ready."]
+    if updated is not None:
+        parts.append(f"A rollout has updated {updated}.")
+    if kind is kinds.DEPLOYMENT and obj.spec.paused:
+        parts.append("It is paused.")
+    return " ".join((*parts, sentence(states.refusal_of(obj))))
+
+
+def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
+    node = pod.spec.nodeName
+    if state in (pb.WELL, pb.IDLE):
+        return f"It is ready, on {node}." if state == pb.WELL else "It has completed."
+    if state == pb.FAILED:
+        return f"It has failed. {sentence(pod.status.message)}"
+    if state == pb.LEAVING:
+        waits = ", ".join(pod.metadata.finalizers)
+        return "It is being deleted" + f", and waits for the finalizers {waits}" * bool(waits) + "."
+    if not node:
+        return "It has no node."
+    if is_doubted(pod):
+        return f"Its node {node} does not answer."
+    if status == "Restarting":
+        return f"It is ready on {node} for now, but keeps restarting."
+    gates = dict(gates_of(pod))
+    closed = [
+        each.conditionType for each in pod.spec.readinessGates if gates.get(each.conditionType) != "True"
+    ]
+    return f"It is not ready, on {node}." + f" It waits for the gates {', '.join(closed)}." * bool(closed)

@@ -1,0 +1,133 @@
+"""Says in sentences why a container is not ready, and which command helps. Pure."""
+
+import shlex
+import signal
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.control.insight.refs import Name
+from orchestra.control.scheduling.advice.words import amount_text, counted
+from orchestra.objects.pods.resources import amounts_of
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+
+_PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
+_STARTING: Final = ("", "ContainerCreating", "PodInitializing")
+# The workloads whose pods `orchestra set` can change.
+_SETTABLE: Final = (
+    "Deployment",
+    "StatefulSet",
+    "DaemonSet",
+    "ReplicaSet",
+    "ReplicationController",
+    "CronJob",
+)
+_SIGNALS: Final = {each.value: each.name for each in signal.Signals}
+
+
+def command(verb: str, about: Name, *words: str) -> str:
+    """Returns a command line about an object, with its namespace."""
+    namespace = ["-n", about.namespace] * bool(about.namespace)
+    return shlex.join(["orchestra", *verb.split(), f"{about.kind.lower()}/{about.name}", *words, *namespace])
+
+
+def sentence(text: str) -> str:
+    """Returns a message of a machine as a sentence."""
+    text = " ".join(text.split())
+    return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""
+
+
+def container_steps(pod: core.Pod, application: Name, events: Sequence[pb.Mark]) -> list[pb.Step]:
+    """Returns a step for each container that keeps a pod from being well. `events` are the pod's warnings."""
+    specs = {each.name: each for each in (*pod.spec.initContainers, *pod.spec.containers)}
+    steps = []
+    for statuses in (pod.status.initContainerStatuses, pod.status.containerStatuses):
+        for status in statuses:
+            step = pb.Step(ref=Name.of(pod).ref, container=status.name, state=pb.BAD)
+            if status.name in specs and _explain(step, specs[status.name], status, application, events):
+                steps.append(step)
+                if statuses is pod.status.initContainerStatuses:
+                    # All later containers wait for this one.
+                    return steps
+    # A container that has recovered is worth a word only if no other one is at fault.
+    unready = {each.name for each in pod.status.containerStatuses if not each.ready}
+    return [step for step in steps if step.container in unready] or steps
+
+
+def _explain(
+    step: pb.Step,
+    spec: core.Container,
+    status: core.ContainerStatus,
+    application: Name,
+    events: Sequence[pb.Mark],
+) -> bool:
+    """Fills a step, and returns whether there is anything to say of the container."""
+    state, waiting = status.state, status.state.waiting
+    ended = state.terminated if state.HasField("terminated") else status.lastState.terminated
+    probe = next((each.text for each in events if each.reason == "Unhealthy"), "")
+    if state.HasField("terminated") and ended.reason == "Completed" and not status.restartCount:
+        return False
+    if waiting.reason in _PULL_FAILURES:
+        failure = next(
+            (each.text for each in events if each.reason == "Failed" and spec.image in each.text), ""
+        )
+        step.text = f"Its image {spec.image} cannot be fetched. {sentence(failure or waiting.message)}"
+        _advise_change(
+            step, application, "Check the image's name and tag.", "set image", f"{spec.name}=IMAGE"
+        )
+    elif waiting.reason not in (*_STARTING, "CrashLoopBackOff"):
+        step.text = f"It cannot be started. {sentence(waiting.message or waiting.reason)}"
+    elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
+        step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
+        step.state, step.log = pb.BAD if probe else pb.BUSY, "current"
+    elif state.HasField("terminated") or status.lastState.HasField("terminated"):
+        _explain_end(step, spec, status, ended, application)
+        if "Liveness" in probe or "Startup" in probe:
+            step.text += f" {sentence(probe)}"
+    elif status.ready:
+        return False
+    else:
+        step.state, step.text = pb.BUSY, f"It is being created. {sentence(waiting.message)}".strip()
+    return True
+
+
+def _explain_end(
+    step: pb.Step,
+    spec: core.Container,
+    status: core.ContainerStatus,
+    ended: core.ContainerStateTerminated,
+    application: Name,
+) -> None:
+    limit = amounts_of(spec.resources.limits).get("memory", 0)
+    if ended.reason == "OOMKilled":
+        cause = (
+            f"more than its limit of {amount_text('memory', limit)}"
+            if limit
+            else "more than its node had left"
+        )
+        step.text = f"It was killed, because it needed {cause} of memory."
+        if limit:
+            flags = "-c", spec.name, f"--limits=memory={amount_text('memory', 2 * limit)}"
+            _advise_change(
+                step, application, "Give it more memory, unless it leaks.", "set resources", *flags
+            )
+    elif name := _SIGNALS.get(ended.signal or ended.exitCode - 128):
+        step.text = f"It was ended by {name}, with the exit code {ended.exitCode}."
+    else:
+        step.text = f"It has ended with the exit code {ended.exitCode}."
+    if ended.message:
+        step.text += f" {sentence(ended.message[:500])}"
+    if status.restartCount:
+        again = ", and waits longer before each new start" * (
+            status.state.waiting.reason == "CrashLoopBackOff"
+        )
+        step.text += f" It has been restarted {counted(status.restartCount, 'time')}{again}."
+    step.log = "current" if status.state.HasField("terminated") else "previous"
+    words = "-c", spec.name, *["--previous"] * (step.log == "previous")
+    step.advice.add(text="Read what it printed.", commands=[command("logs", Name.in_ref(step.ref), *words)])
+
+
+def _advise_change(step: pb.Step, application: Name, text: str, verb: str, *words: str) -> None:
+    step.advice.add(
+        text=text, commands=[command(verb, application, *words)] * (application.kind in _SETTABLE)
+    )

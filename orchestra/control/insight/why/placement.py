@@ -1,0 +1,85 @@
+"""Asks the question of `orchestra why` inside a master, with the rights of the current caller."""
+
+import asyncio
+from collections.abc import Coroutine, Iterable, Sequence
+from functools import partial
+from typing import Any, ClassVar, Final
+
+from orchestra.aio.turns import aside
+from orchestra.base.errors import Forbidden, NotSupported
+from orchestra.control.insight.rights import Rights, listing
+from orchestra.control.why.asking import ask
+from orchestra.control.why.reading import Reading, TooLarge
+from orchestra.control.why.words import advice_of, as_sentence, obstacle_of
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.selectors import parse_label_selector
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra.security.auth.model import Attributes
+from orchestra.store.objects import ObjectStore
+
+# The question lists all nodes and all pods. In a larger cluster the scheduler's event is the answer.
+LISTED_MAX: Final = 3000
+
+
+class _OwnStore:
+    """The Source of a question, and its Reader. It refuses what the caller may not read."""
+
+    cluster_flags: ClassVar[list[str]] = []
+
+    def __init__(self, objects: ObjectStore, usage: Any, rights: Rights) -> None:
+        self.client = self
+        self._objects = objects
+        self._usage = usage
+        self._rights = rights
+
+    async def _require(self, asked: Attributes) -> None:
+        if not await self._rights.has(asked):
+            raise Forbidden(f"you may not {asked.verb} {asked.resource}")
+
+    async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
+        return await asyncio.gather(*requests)
+
+    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+        await self._require(listing(kind, namespace))
+        return await self._objects.get(kind, namespace, name)
+
+    async def create(self, obj: ApiObject, *, dry_run: bool) -> ApiObject:
+        raise NotSupported("an explanation writes nothing")
+
+    async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]:
+        await self._require(Attributes("list", "metrics.k8s.io", "nodes"))
+        return list((await self._usage.Nodes(metrics.NodesRequest())).nodes)
+
+    async def pod_usage(
+        self, namespace: str, *, labels: str = "", fields: str = "", timeout: float
+    ) -> metrics.PodsResponse:
+        await self._require(Attributes("list", "metrics.k8s.io", "pods", namespace))
+        asked = metrics.PodsRequest(namespace=namespace, label_selector=labels, field_selector=fields)
+        answer: metrics.PodsResponse = await self._usage.Pods(asked)
+        return answer
+
+    async def list(self, kind: Kind, namespace: str, *, labels: str = "", limit: int = 0) -> Any:
+        await self._require(listing(kind, namespace))
+        selector = parse_label_selector(labels) if labels else None
+        return await self._objects.list(kind, namespace, labels=selector, limit=limit)
+
+
+async def advise(objects: ObjectStore, usage: Any, rights: Rights, pod: core.Pod) -> pb.Step | None:
+    """Returns the text and the advice for a pod without a node, or None if the caller sees too little.
+
+    `usage` has the methods of the service Metrics.
+    """
+    reading = Reading(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
+    try:
+        (result,) = await ask(reading, [pod], {}, may_write=False, compute=partial(aside, line="insight"))
+    except TooLarge:
+        return None
+    if result.hidden or not result.answer.is_stuck:
+        return None
+    step = pb.Step(text=f"No node takes it: {obstacle_of(result.answer)}.")
+    for advice in result.answer.advice:
+        text, commands = advice_of(result.answer, advice, "")
+        step.advice.add(text=as_sentence(text), commands=commands)
+    return step

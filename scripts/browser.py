@@ -1,0 +1,32 @@
+"""Drives the machine's Chromium through the dashboard, for tests, benchmarks and the manual's pictures."""
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from playwright.async_api import Browser, async_playwright
+
+from orchestra.cli.dashboard import sign_in_link
+from orchestra.client import Client
+from scripts.programs import how_to_get
+
+# Chromium would otherwise call its makers.
+_FLAGS = ("--disable-background-networking", "--disable-component-update", "--disable-quic", "--no-proxy-server")
+
+
+@asynccontextmanager
+async def chromium() -> AsyncIterator[Browser]:
+    """Yields a browser without a window. Raises: RuntimeError if the machine has none."""
+    if (program := shutil.which("chromium")) is None:
+        raise RuntimeError(f"chromium is missing ({how_to_get('chromium')})")
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=program, args=_FLAGS)
+        try:
+            yield browser
+        finally:
+            await browser.close()
+
+
+async def link_to(master: str, client: Client, namespace: str = "") -> str:
+    """Returns a link that signs a browser in at a master of this machine, as the client's user."""
+    return sign_in_link(f"http://{master}/dashboard/", (await client.create_session()).code, namespace)
