@@ -13,6 +13,7 @@ import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads wh
 from orchestra.base import log as logging
 from scripts.benchmarks import (
     autoscaling,
+    dashboard,
     definitions,
     dns,
     etcd_benchmark,
@@ -97,6 +98,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "push_ms": push.push_ms,
     "volume_move_ms": volume_move.volume_move_ms,
     "image_pull_ms": image_pull.image_pull_ms,
+    "dashboard": dashboard.dashboard,
     "dns_per_s": dns.dns_per_s,
 }
 

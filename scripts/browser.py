@@ -11,7 +11,12 @@ from orchestra.client import Client
 from scripts.programs import how_to_get
 
 # Chromium would otherwise call its makers.
-_FLAGS = ("--disable-background-networking", "--disable-component-update", "--disable-quic", "--no-proxy-server")
+_FLAGS = (
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-quic",
+    "--no-proxy-server",
+)
 
 
 @asynccontextmanager

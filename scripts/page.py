@@ -1,9 +1,9 @@
 """Checks the code of the dashboard's page, and makes what the repository keeps of it.
 
-  check     its format, its lint and its types
-  fix       formats it and mends what can be mended, and then checks it
-  vendor    bundles its libraries in the versions of scripts/page_tools
-  pictures  runs a cluster, and takes the manual's pictures of it
+check     its format, its lint and its types
+fix       formats it and mends what can be mended, and then checks it
+vendor    bundles its libraries in the versions of scripts/page_tools
+pictures  runs a cluster, and takes the manual's pictures of it
 """
 
 import json
@@ -61,9 +61,13 @@ def _workplace() -> Iterator[Path]:
 def problems(*, fixes: bool = False) -> str:
     """Returns what the checkers say of the page, or "" if they are content."""
     with _workplace() as folder:
-        lint = _tool("biome", "check", "--error-on-warnings", "--colors=off", *["--write"] * fixes, "page", cwd=folder)
+        lint = _tool(
+            "biome", "check", "--error-on-warnings", "--colors=off", *["--write"] * fixes, "page", cwd=folder
+        )
         if fixes:
-            shutil.copytree(folder / "page", PAGE, ignore=shutil.ignore_patterns("vendor"), dirs_exist_ok=True)
+            shutil.copytree(
+                folder / "page", PAGE, ignore=shutil.ignore_patterns("vendor"), dirs_exist_ok=True
+            )
         types = _tool("tsc", "--pretty", "false", cwd=folder)
     return "".join(each.stdout + each.stderr for each in (lint, types) if each.returncode)
 
@@ -72,14 +76,21 @@ def vendored() -> dict[str, str]:
     """Returns the files of page/vendor as the locked libraries give them."""
     files = {}
     for name, source in BUNDLES.items():
-        flags = "--bundle", "--minify", "--format=esm", "--legal-comments=none", f"--loader={name.rpartition('.')[2]}"
+        flags = (
+            "--bundle",
+            "--minify",
+            "--format=esm",
+            "--legal-comments=none",
+            f"--loader={name.rpartition('.')[2]}",
+        )
         made = _tool("esbuild", *flags, cwd=MODULES.parent, given=source)
         if made.returncode:
             raise SystemExit(made.stderr)
         files[name] = made.stdout
     libraries = json.loads((PAGE_TOOLS / "package.json").read_text())["dependencies"]
     files["licences.txt"] = "\n\n".join(
-        f"{name} {version}\n\n{(MODULES / name / 'LICENSE').read_text()}" for name, version in libraries.items()
+        f"{name} {version}\n\n{(MODULES / name / 'LICENSE').read_text()}"
+        for name, version in libraries.items()
     )
     return files
 

@@ -146,7 +146,9 @@ class Call:
         """Returns the form of response that the client prefers. Raises: NotAcceptable."""
         is_custom = hasattr(self, "route") and self.route.has_custom_objects
         # A browser cannot set the headers of a WebSocket.
-        accept = (self.request.header("upgrade") and self.query.text("accept")) or self.request.header("accept")
+        accept = (self.request.header("upgrade") and self.query.text("accept")) or self.request.header(
+            "accept"
+        )
         form = formats.negotiate(accept, conversions, is_custom=is_custom)
         if "pretty" in self.query:
             return form._replace(pretty=self.query.flag("pretty"))

@@ -1,10 +1,10 @@
 """The service Insight as JSON, below /insight/v1. Its requests are the parameters of a GET."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import aclosing
-from functools import lru_cache
-from typing import Final, TypeVar
+from functools import lru_cache, partial
+from typing import Any, Final, TypeVar
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -46,7 +46,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
                 async with aclosing(insight.Overview(request)) as updates:
                     async for update in updates:
                         is_large = len(update) > _LARGE_BYTES
-                        await send([await aside_if(is_large, lambda: _line(update), "encoding")])  # noqa: B023
+                        await send([await aside_if(is_large, partial(_line, update), "encoding")])
             except ApiError as error:
                 if not call.request.has_begun:
                     raise
@@ -90,13 +90,31 @@ def _fields(message: Message, query: Query, prefix: str) -> dict[str, object]:
 
 
 def _json(message: Message) -> bytes:
-    return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode() + b"\n"
+    return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode()
+
+
+def _json_with(message: Any, field: str, json_of: Callable[[bytes], bytes]) -> bytes:
+    """Encodes a message that has other fields too. `json_of` makes the items of `field` from their bytes."""
+    items = b",".join([json_of(each.SerializeToString()) for each in getattr(message, field)])
+    message.ClearField(field)
+    return b'%b,"%b":[%b]}' % (_json(message)[:-1], field.encode(), items) if items else _json(message)
+
+
+# A changed card has mostly the same pods as before, and all pages get the same cards and often the same
+# updates. Together these memories take about 2 MB.
+@lru_cache(maxsize=4096)
+def _pod_json(pod: bytes) -> bytes:
+    return _json(pb.Pod.FromString(pod))
+
+
+@lru_cache(maxsize=64)
+def _card_json(card: bytes) -> bytes:
+    return _json_with(pb.Card.FromString(card), "pods", _pod_json)
 
 
 @lru_cache(maxsize=4)
 def _line(update: bytes) -> bytes:
-    """Encodes an update. Pages with the same window get the same ones, one after another."""
-    return _json(pb.OverviewUpdate.FromString(update))
+    return _json_with(pb.OverviewUpdate.FromString(update), "cards", _card_json) + b"\n"
 
 
 async def _reply(message: Message) -> Reply:

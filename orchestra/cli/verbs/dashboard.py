@@ -6,6 +6,7 @@ import socket
 from typing import Final
 from urllib.parse import urlsplit
 
+from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
@@ -17,7 +18,6 @@ from orchestra.cli.relay import untrusted
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.master_addresses import masters_of
 from orchestra.security.auth.model import UNSECURED
-from orchestra.aio.signals import on_signals
 
 _SIGN_OUT_SECONDS: Final = 3.0
 _ONCE: Final = "The link signs one browser in as {user}, within 15 minutes."

@@ -10,6 +10,7 @@ from typing import Final
 from orchestra.aio.turns import aside_if
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.census import Census
@@ -31,6 +32,8 @@ _APART_SECONDS: Final = 0.04
 _APART_SECONDS_MAX: Final = 2.0
 # After work of some length the board rests for this many times as long, which bounds its share of a core.
 _REST: Final = 20
+# So much rest may be taken in advance, which lets a short burst of work delay nothing.
+_BURST_SECONDS: Final = 5.0
 # A page that is loaded again finds the census still there.
 _LINGER_SECONDS: Final = 60.0
 # The findings about more machines than this are made in a thread.
@@ -70,7 +73,7 @@ class Board:
     """One for each term of a leader. Give `run` to a supervisor."""
 
     def __init__(self, hub: AgentHub, masters: Masters, clock: Clock) -> None:
-        self.clock = clock
+        self._clock = clock
         self._hub = hub
         self._masters = masters
         self.census = Census(hub.informers, clock)
@@ -78,15 +81,21 @@ class Board:
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
         self.backup_time: int | None = None
+        # The time of the state, and what all nodes use. That is renewed with each beat, every LOADS_SECONDS.
+        self.now = 0.0
+        self.used = pb.Amounts()
+        self.beats = 0
+        # The summaries of this state, which overviews with the same namespace and rights share.
+        self.summaries: dict[object, pb.Summary] = {}
         # Overviews add the processor time that they take, so that the board rests for theirs too.
         self.spent_seconds = 0.0
+        self._rested_at = -_BURST_SECONDS
         self._viewers = 0
         self._is_wanted = asyncio.Event()
         # It is done once the state has changed. Its result says whether the board still runs.
         self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._is_current = self._has_ended = False
         self._examined = -1, 0.0
-        self._used: tuple[float, pb.Amounts] = -LOADS_SECONDS, pb.Amounts()
 
     async def states(self) -> AsyncGenerator[None, None]:
         """Yields when the state is first known, and after each change. Raises: Unavailable at the end."""
@@ -124,7 +133,7 @@ class Board:
     def _forget(self) -> None:
         self.census.clear()
         self.census, self._is_current, self._examined = (
-            Census(self._hub.informers, self.clock),
+            Census(self._hub.informers, self._clock),
             False,
             (-1, 0),
         )
@@ -135,26 +144,39 @@ class Board:
 
     async def _publish_changes(self) -> None:
         loop = asyncio.get_running_loop()
-        wanted_at, ticked_at = loop.time(), -_TICK_SECONDS
+        wanted_at, ticked_at, beat_at = loop.time(), -_TICK_SECONDS, -LOADS_SECONDS
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
-            self.census.changed.clear()
-            began = time.thread_time()
-            await self.census.settle()
+            before, began = self._beside_the_census, time.thread_time()
+            has_changed = await self.census.settle()
             # The first pass is long, and no reason to rest.
             self.spent_seconds += (time.thread_time() - began) * self._is_current
             await self._examine()
-            if not self._is_current or loop.time() >= ticked_at + _TICK_SECONDS:
+            if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
                 await self._look_at_masters()
-            self._is_current = True
-            self._publish()
-            await asyncio.sleep(_APART_SECONDS)
-            spent, self.spent_seconds = self.spent_seconds, 0.0
-            await asyncio.sleep(min(spent * _REST, _APART_SECONDS_MAX) - _APART_SECONDS)
+            if is_beat := loop.time() >= beat_at + LOADS_SECONDS:
+                beat_at, self.beats, self.used = loop.time(), self.beats + 1, self._used_by_all()
+            if has_changed or is_beat or before != self._beside_the_census:
+                self._is_current, self.summaries = True, {}
+                self.now = self._clock.wall_ns() / NS_PER_SECOND
+                self._publish()
+                await self._rest()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_TICK_SECONDS):
                     await self.census.changed.wait()
+
+    async def _rest(self) -> None:
+        """Waits between two states: briefly, unless the overviews keep taking more than their share."""
+        await asyncio.sleep(_APART_SECONDS)
+        now = asyncio.get_running_loop().time()
+        earned = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
+        self._rested_at, self.spent_seconds = min(earned, now + _APART_SECONDS_MAX), 0.0
+        await asyncio.sleep(self._rested_at - now)
+
+    @property
+    def _beside_the_census(self) -> tuple[object, ...]:
+        return self.machines, self.masters, self.master_findings, self.backup_time
 
     async def _examine(self) -> None:
         """Renews the findings about machines after a change. That of a large cluster rests in between."""
@@ -184,14 +206,10 @@ class Board:
         beat = self._hub.usage(node)
         return beat and pb.Amounts(cores=beat.cpu_millis / 1000, memory_bytes=beat.memory_bytes)
 
-    def used(self) -> pb.Amounts:
-        """Returns what all nodes use. The sum is at most LOADS_SECONDS old."""
-        now = asyncio.get_running_loop().time()
-        if now >= self._used[0] + LOADS_SECONDS:
-            beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
-            cores, memory = sum(it.cpu_millis for it in beats) / 1000, sum(it.memory_bytes for it in beats)
-            self._used = now, pb.Amounts(cores=cores, memory_bytes=memory)
-        return self._used[1]
+    def _used_by_all(self) -> pb.Amounts:
+        beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
+        cores, memory = sum(it.cpu_millis for it in beats) / 1000, sum(it.memory_bytes for it in beats)
+        return pb.Amounts(cores=cores, memory_bytes=memory)
 
 
 def _state(member: api.ClusterMember) -> pb.State.ValueType:

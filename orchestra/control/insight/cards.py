@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.control.insight import states
 from orchestra.control.insight.addresses import addresses_for
-from orchestra.control.insight.census import TEMPLATE_HASH, Census, Group, PodRow
+from orchestra.control.insight.census import Census, Group, PodRow
 from orchestra.control.insight.refs import Name
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -14,6 +14,7 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.workloads.controller_revisions import hash_of, in_order
 from orchestra.objects.workloads.revisions import newest_of
+from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Key
@@ -103,7 +104,7 @@ def _wanted_revision(census: Census, obj: ApiObject) -> str:
         return str(obj.status.updateRevision)
     if kind is kinds.DEPLOYMENT:
         newest = newest_of(obj, census.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
-        return "" if newest is None else newest.metadata.labels.get(TEMPLATE_HASH, "")
+        return "" if newest is None else newest.metadata.labels.get(HASH_LABEL, "")
     revisions = in_order(census.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))
     return hash_of(revisions[-1]) if revisions else ""
 

@@ -16,22 +16,19 @@ from typing import Final, NamedTuple, TypeVar
 from orchestra.aio.slices import give_way
 from orchestra.base.clock import Clock
 from orchestra.control.insight import states
-from orchestra.control.insight.refs import WORKLOADS, Name, application_of, controller_of, maker_of
+from orchestra.control.insight.refs import WORKLOADS, Name, application_of_pod, maker_of
 from orchestra.control.insight.states import Verdict
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.resources import pod_amounts
-from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
+from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers, Key
 
 K = TypeVar("K")
 
-TEMPLATE_HASH: Final = "pod-template-hash"
-# It stands for the kind of an application of static pods.
-STATIC_PODS: Final = "StaticPods"
 _SYSTEM: Final = "kube-system"
 
 
@@ -131,14 +128,6 @@ def _count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -
             del counts[scope]
 
 
-def _own_application(pod: core.Pod) -> Name:
-    """Returns the application of a pod without a controller. Static pods of one file on many nodes are one."""
-    name = Name.of(pod)
-    if not mirrored(pod):
-        return name
-    return name._replace(kind=STATIC_PODS, name=name.name.removesuffix(f"-{pod.spec.nodeName}"))
-
-
 class Census:
     """It exists while somebody looks at the overview. Bound: about 500 bytes for each pod."""
 
@@ -152,7 +141,7 @@ class Census:
         self._lists = self.nodes, self.applications, self.claims
         # The number of pods in each state, by namespace. The entry "" counts all.
         self.pod_counts: dict[str, Counter[int]] = {}
-        # It is set at each change, and cleared by the reader.
+        # It is set at each change, and cleared by `settle`.
         self.changed = asyncio.Event()
         # It grows with each change of a node or a volume, which the doctor's findings are about.
         self.machines_version = 0
@@ -188,9 +177,11 @@ class Census:
         handler(old if new is None else new, old, new)
         self.changed.set()
 
-    async def settle(self) -> None:
-        """Brings all verdicts up to date."""
+    async def settle(self) -> bool:
+        """Brings all verdicts up to date, and returns whether anything may have changed."""
         now_ns = self._clock.wall_ns()
+        has_changed = self.changed.is_set() or bool(self._due and self._due[0][0] <= now_ns)
+        self.changed.clear()
         while self._due and self._due[0][0] <= now_ns:
             await give_way(for_answer=True)
             if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
@@ -201,11 +192,12 @@ class Census:
                 group.addresses = group.card = None
         for groups in self._lists:
             await groups.judge()
+        return has_changed
 
     def _pod_changed(self, pod: core.Pod, old: core.Pod | None, new: core.Pod | None) -> None:
         key = pod.metadata.namespace, pod.metadata.name
         before = self._rows.get(key)
-        row = None if new is None else self._row_of(new, before)
+        row = None if new is None else self._row_of(new)
         if row == before:
             return
         if before is not None:
@@ -215,18 +207,14 @@ class Census:
             if row.verdict.due_ns and (before is None or before.verdict.due_ns != row.verdict.due_ns):
                 heapq.heappush(self._due, (row.verdict.due_ns, key))
 
-    def _row_of(self, pod: core.Pod, before: PodRow | None) -> PodRow:
-        verdict, owner = states.of_pod(pod, self._clock.wall_ns()), controller_of(pod)
-        application = _own_application(pod) if owner is None else application_of(owner, self.find)
-        # The pods of a deleted ReplicaSet stay with their Deployment while they stop.
-        if before is not None and (verdict.state == pb.LEAVING or application == before.application):
-            application = before.application
-        elif (known := self.applications.by_name.get(application)) is not None and known.pods:
+    def _row_of(self, pod: core.Pod) -> PodRow:
+        verdict, application = states.of_pod(pod, self._clock.wall_ns()), application_of_pod(pod, self.find)
+        if (known := self.applications.by_name.get(application)) is not None and known.pods:
             # All pods of an application share one name in memory.
             application = next(iter(known.pods.values())).application
         asked = {} if verdict.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
         labels = pod.metadata.labels
-        revision = labels.get(TEMPLATE_HASH) or labels.get(REVISION_LABEL, "")
+        revision = labels.get(HASH_LABEL) or labels.get(REVISION_LABEL, "")
         return PodRow(
             verdict, pod.spec.nodeName, application, revision, asked.get("cpu", 0), asked.get("memory", 0)
         )
@@ -248,8 +236,8 @@ class Census:
             group = self.applications.touch(name)
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
             group.addresses = None
-        if new is not None and makers[-1] != (None if old is None else makers[0]):
-            for pod in self.informers.of(kinds.POD).by_index(BY_CONTROLLER, new.metadata.uid):
+        if any(makers) and (old is None or new is None or makers[0] != makers[1]):
+            for pod in self.informers.of(kinds.POD).by_index(BY_CONTROLLER, obj.metadata.uid):
                 if (pod.metadata.namespace, pod.metadata.name) in self._rows:
                     self._pod_changed(pod, pod, pod)
 

@@ -1,6 +1,5 @@
 """One caller's overview: its window on the board, as far as its rights go, sent as changes."""
 
-import asyncio
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
@@ -9,9 +8,8 @@ from itertools import islice, takewhile
 from typing import Any, Final, cast
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import cards
-from orchestra.control.insight.board import LOADS_SECONDS, Board
+from orchestra.control.insight.board import Board
 from orchestra.control.insight.census import Groups
 from orchestra.control.insight.refs import WORKLOAD_NAMED, WORKLOADS, Name
 from orchestra.control.insight.rights import MEMBERS, Rights
@@ -53,15 +51,14 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         await rights.has(MEMBERS),
         rights.hidden,
     )
-    loop, sent_at = asyncio.get_running_loop(), 0.0
     async with aclosing(board.states()) as states:
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
             board.spent_seconds += (time.thread_time() - began) * viewer.has_begun
             viewer.has_begun = True
-            if update.ListFields() or loop.time() >= sent_at + LOADS_SECONDS:
-                sent_at, update.now = loop.time(), board.clock.wall_ns() / NS_PER_SECOND
+            if update.ListFields():
+                update.now = board.now
                 yield update
             if not request.watch:
                 return
@@ -123,7 +120,8 @@ class _Viewer:
         self._hidden = hidden
         self.has_begun = False
         self._summary: pb.Summary | None = None
-        self._loads_due = 0.0
+        self._beat = -1
+        self._view = namespace, frozenset(listed), sees_masters, tuple(hidden)
         search = request.search.strip().lower()
         only = Name.in_ref(request.application) if request.application.name else None
 
@@ -152,17 +150,19 @@ class _Viewer:
     def update(self) -> pb.OverviewUpdate:
         """Returns what has changed since the last call."""
         board, census, update = self._board, self._board.census, pb.OverviewUpdate()
-        if (summary := self._summarize()) != self._summary:
+        if (summary := board.summaries.get(self._view)) is None:
+            summary = board.summaries[self._view] = self._summarize()
+        if summary != self._summary:
             self._summary = summary
             update.summary.CopyFrom(summary)
             update.summary.SetInParent()
         self._nodes.update(board, census.nodes, update, update.nodes)
         self._applications.update(board, census.applications, update, update.applications)
         self._claims.update(board, census.claims, update, update.volumes)
-        now = asyncio.get_running_loop().time()
-        if kinds.NODE in self._listed and (now >= self._loads_due or update.HasField("nodes")):
-            self._loads_due = now + LOADS_SECONDS
-            update.loads.add(used=board.used(), allocatable=board.machines.allocatable)
+        if self._beat != board.beats or update.HasField("nodes"):
+            self._beat, update.now = board.beats, board.now
+            if kinds.NODE in self._listed:
+                update.loads.add(used=board.used, allocatable=board.machines.allocatable)
             for name in self._nodes.names:
                 update.loads.add(key=name.key, used=board.used_on(name.name))
         return update
@@ -191,7 +191,10 @@ class _Viewer:
             yield from (_problem(each, is_bad=is_bad) for each in board.master_findings)
         if kinds.NODE in self._listed:
             yield from self._named(census.nodes, lambda name: True)
-            yield from map(_problem, board.machines.of_nodes)
+            # Nodes that are not ready have just been named, and their explanations have the remedy.
+            yield from (
+                _problem(it) for it in board.machines.of_nodes if not it.problem.endswith(" not ready")
+            )
         yield from self._named(census.applications, self._sees_application)
         if kinds.PERSISTENT_VOLUME in self._listed:
             yield from (_problem(each, is_bad=True) for each in board.machines.of_volumes[:_NAMED_MAX])

@@ -5,8 +5,13 @@ from typing import Final, NamedTuple
 
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.workloads.templates import HASH_LABEL
+from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
+# The static pods of one name on all nodes are one application, of this kind.
+STATIC_PODS: Final = "StaticPods"
 WORKLOADS: Final = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,
@@ -70,6 +75,20 @@ def application_of(name: Name, find: Find) -> Name:
     if kind is None or kind not in _MAKERS or (found := find(kind, name.namespace, name.name)) is None:
         return name
     return maker_of(found) or name
+
+
+def application_of_pod(pod: core.Pod, find: Find) -> Name:
+    """Returns the application of a pod, which is the pod itself if it has no controller."""
+    name, owner = Name.of(pod), controller_of(pod)
+    if owner is None:
+        stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
+        return name._replace(kind=STATIC_PODS, name=stem) if mirrored(pod) else name
+    suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
+    is_of_revision = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
+    if is_of_revision and find(kinds.REPLICA_SET, *owner[:2]) is None:
+        # The pods of a deleted ReplicaSet stay with their Deployment while they stop.
+        return owner._replace(kind=kinds.DEPLOYMENT.kind, name=owner.name.removesuffix(suffix))
+    return application_of(owner, find)
 
 
 def maker_of(workload: ApiObject) -> Name | None:

@@ -146,7 +146,9 @@ def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], made: Sequenc
     if (last := last_ended(made)) is not None and _of_job(last, {}).state == BAD:
         return Verdict(BAD, "Its last run has failed")
     return (
-        Verdict(WELL, "Running") if cron_job.status.active else Verdict(IDLE, f"Schedule {cron_job.spec.schedule}")
+        Verdict(WELL, "Running")
+        if cron_job.status.active
+        else Verdict(IDLE, f"Schedule {cron_job.spec.schedule}")
     )
 
 

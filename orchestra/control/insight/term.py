@@ -52,8 +52,11 @@ class Term:
     async def why(self, ref: pb.Ref) -> pb.Explanation:
         """Explains an object to the current caller. Raises: ApiError."""
         kind = self._objects.kinds.in_group(ref.group, ref.kind)
-        if kind is None or not ref.name:
-            raise BadRequest(f'name an object by its group, kind and name: "{ref.kind[:64]}" is none')
+        if not ref.kind or not ref.name:
+            raise BadRequest("name an object by its group, kind, namespace and name")
+        if kind is None:
+            # Another server may have the kind, or it is not stored.
+            return pb.Explanation()
         namespace = ref.namespace if kind.namespaced else ""
         await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, ref.name))
         obj, rights = await self._objects.get(kind, namespace, ref.name), Rights()

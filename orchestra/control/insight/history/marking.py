@@ -102,9 +102,11 @@ class Marker:
                 await asyncio.sleep(_RETRY_SECONDS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if new is not None and is_ready(new) != (old is not None and is_ready(old)):
+        if old is not None and new is not None and is_ready(new) != is_ready(old):
             reason, text = (
-                ("NodeReady", "The node is ready.") if is_ready(new) else ("NodeLost", "The node was lost.")
+                ("NodeReady", "The node is ready again.")
+                if is_ready(new)
+                else ("NodeLost", "The node was lost.")
             )
             self._mark(pb.Mark.FAILOVER, new, reason, text)
 

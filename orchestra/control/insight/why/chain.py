@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import islice
 from typing import Final
 
 from orchestra.aio.slices import give_way
@@ -9,7 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import states
 from orchestra.control.insight.addresses import selects
 from orchestra.control.insight.history.marking import mark_of
-from orchestra.control.insight.refs import WORKLOADS, Name, application_of, controller_of
+from orchestra.control.insight.refs import WORKLOADS, Name, application_of_pod
 from orchestra.control.insight.rights import Rights
 from orchestra.control.insight.why.containers import command, container_steps, sentence
 from orchestra.control.scheduling.advice.words import counted
@@ -91,7 +92,11 @@ class Chain:
         step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNWELL:
-            step.events.extend((await self._events(obj))[:_EVENTS_MAX])
+            # The sentence about a container says more than its events of backing off.
+            told = (
+                it for it in await self._events(obj) if (it.reason, it.subject.kind) != ("BackOff", "Pod")
+            )
+            step.events.extend(islice(told, _EVENTS_MAX))
         return step
 
     async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
@@ -140,20 +145,21 @@ class Chain:
     async def _pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
         state, status, _ = states.of_pod(pod, self._now_ns)
         step = await self._add(pod, depth, state, _pod_text(pod, state, status))
+        if state not in (pb.WELL, pb.IDLE):
+            await self._causes(pod, step, depth)
         if others:
             step.text += f" The same holds for {counted(others, 'other pod')}."
-        if state == pb.WELL or state == pb.IDLE:
-            return
+
+    async def _causes(self, pod: core.Pod, step: pb.Step, depth: int) -> None:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._unplaced(pod, step, events)
-        elif is_doubted(pod) or state == pb.LEAVING:
+        elif is_doubted(pod) or step.state == pb.LEAVING:
             node = await self._visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and states.of_node(node).state == pb.BAD:
                 await self._node(node, depth + 1)
         else:
-            owner = controller_of(pod)
-            application = Name.of(pod) if owner is None else application_of(owner, self._find)
+            application = application_of_pod(pod, self._find)
             for each in container_steps(pod, application, events):
                 each.depth = depth + 1
                 self._steps.append(each)
@@ -164,9 +170,10 @@ class Chain:
             return
         if (advice := await self._advise(pod)) is None:
             nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
-            advice = pb.Step(text=sentence(nearest.partition(" See: ")[0] or message))
+            why = nearest.partition(" See: ")[0] or message or "it has scheduling gates"
+            advice = pb.Step(text=sentence(f"no node takes it: {why}"))
             advice.advice.add(text="See it node by node.", commands=[command("why", Name.of(pod))])
-        step.text += f" {advice.text}"
+        step.text = advice.text
         step.advice.extend(advice.advice)
 
     async def _claims_of(self, pod: core.Pod, depth: int) -> None:
@@ -268,7 +275,9 @@ def _workload_text(obj: ApiObject, verdict: states.Verdict, ready: int) -> str:
         return f"{verdict.status}."
     wanted, updated = progress_of(obj).wanted, states.updated_pods(obj)
     who = f"Revision {revision_of(obj)}" if kind is kinds.REPLICA_SET and revision_of(obj) else "It"
-    parts = [f"{who} wants {counted(wanted, 'pod')}, and {ready} {'is' if ready == 1 else 'are'} ready."]
+    parts = [
+        f"{who} wants {counted(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
+    ]
     if updated is not None:
         parts.append(f"A rollout has updated {updated}.")
     if kind is kinds.DEPLOYMENT and obj.spec.paused:

@@ -2,10 +2,12 @@
 
 import { h } from "../vendor/preact.js";
 
+/** @typedef {{ [name: `data-${string}`]: string }} Data */
+
 /**
  * @template {keyof import("preact").JSX.IntrinsicElements} Name
- * @typedef {(attributes: import("preact").JSX.IntrinsicElements[Name] | null, ...children: Child[]) =>
- *   import("preact").VNode} Tag
+ * @typedef {(attributes: import("preact").JSX.IntrinsicElements[Name] & Data | null,
+ *   ...children: Child[]) => import("preact").VNode} Tag
  */
 
 /** Children become text nodes or elements, and never markup. */

@@ -15,7 +15,8 @@ export function bytes(value) {
 
 /** @param {number} value */
 export function cores(value) {
-  return value && value < 1 ? `${short(value * 1000)}m` : `${short(value)} ${value === 1 ? "core" : "cores"}`;
+  if (!value) return "0";
+  return value < 1 ? `${short(value * 1000)}m` : `${short(value)} ${value === 1 ? "core" : "cores"}`;
 }
 
 /** @param {number} value */

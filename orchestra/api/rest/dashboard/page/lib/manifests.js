@@ -12,9 +12,18 @@ import { ApiError } from "./api.js";
 
 const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
 
-/** @param {unknown} value */
+/**
+ * Writes YAML in which a text has quotes if either version of the language would take it for something else.
+ * @param {unknown} value
+ */
 export function yamlOf(value) {
-  return stringify(value, { version: "1.1", lineWidth: 0, aliasDuplicateObjects: false, indentSeq: false });
+  return stringify(value, {
+    version: "1.1",
+    compat: "core",
+    lineWidth: 0,
+    aliasDuplicateObjects: false,
+    indentSeq: false,
+  });
 }
 
 /**

@@ -1,6 +1,9 @@
 /** Values that several views share, and hooks for what comes later. */
 
-import { useEffect, useState } from "../vendor/preact.js";
+import { useEffect, useRef, useState } from "../vendor/preact.js";
+
+// A load that a new version has overtaken is repeated after this pause, because versions come in bursts.
+const APART_MS = 250;
 
 /**
  * A value whose readers are drawn again when it changes.
@@ -72,27 +75,38 @@ export function useNow() {
 export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
   const [state, setState] = useState(/** @type {{ key?: string, value?: T, error?: Error }} */ ({}));
   const isWanted = isVisible.use() || !everyMs;
+  const latest = useRef({ load, version, hurry: () => {} });
+  Object.assign(latest.current, { load, version });
   useEffect(() => {
     if (!isWanted) return;
     const stop = new AbortController();
-    /** @param {number} delayMs */
-    const after = (delayMs) => setTimeout(run, delayMs);
+    let timer = 0;
+    let isRunning = false;
     const run = async () => {
-      const outcome = await load(stop.signal).then(
+      const loaded = latest.current.version;
+      [isRunning, timer] = [true, 0];
+      const outcome = await latest.current.load(stop.signal).then(
         (value) => ({ value, error: undefined }),
         (error) => ({ error }),
       );
+      isRunning = false;
       if (stop.signal.aborted) return;
       setState((before) => ({ ...(before.key === key && before), key, ...outcome }));
-      if (everyMs) timer = after(everyMs);
+      const delayMs = loaded === latest.current.version ? everyMs : APART_MS;
+      if (delayMs) timer = setTimeout(run, delayMs);
     };
-    // Versions often come in bursts.
-    let timer = after(state.key === key ? 100 : 0);
+    latest.current.hurry = () => {
+      if (isRunning || stop.signal.aborted) return;
+      clearTimeout(timer);
+      run();
+    };
+    run();
     return () => {
       stop.abort();
       clearTimeout(timer);
     };
-  }, [key, version, everyMs, isWanted]);
+  }, [key, everyMs, isWanted]);
+  useEffect(() => latest.current.hurry(), [version]);
   return state.key === key ? state : {};
 }
 

@@ -1,6 +1,6 @@
 /** Keeps streams open through failures. They are WebSockets: a browser has only six other connections. */
 
-import { useEffect, useState } from "../vendor/preact.js";
+import { useLayoutEffect, useState } from "../vendor/preact.js";
 import { ApiError, call, hasCode, openSocket } from "./api.js";
 import { isVisible } from "./signals.js";
 
@@ -62,7 +62,8 @@ export function readSocket(socket, signal, take, silenceMs = 0) {
 export function useStream(attempt, key, keepsValue = false) {
   const [state, setState] = useState(/** @type {{ key?: string, value?: T, error?: Error }} */ ({}));
   const visible = isVisible.use();
-  useEffect(() => {
+  // This effect runs before the first paint, so that the answer is on its way meanwhile.
+  useLayoutEffect(() => {
     if (!visible) return;
     const stop = new AbortController();
     let delayMs = RETRY_MS;

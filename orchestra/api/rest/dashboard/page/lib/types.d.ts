@@ -84,6 +84,7 @@ interface Mark {
   time: number;
   type: "EVENT" | "CHANGE" | "ROLLOUT" | "FAILOVER";
   subject?: Ref;
+  application?: Ref;
   warning?: boolean;
   reason?: string;
   text?: string;

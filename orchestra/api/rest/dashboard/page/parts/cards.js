@@ -27,14 +27,24 @@ function dots({ ref, pods = [], podCount = 0 }) {
   const counts = Object.entries(Object.groupBy(pods, (pod) => pod.state));
   const said = counts.map(([state, some]) => `${some.length} ${POD_WORDS[/** @type {State} */ (state)]}`);
   const more = podCount > pods.length && `${number(podCount - pods.length)} more`;
+  /** @param {MouseEvent & { currentTarget: HTMLElement }} event */
+  const onClick = ({ target, currentTarget }) => {
+    const pod = pods[[...currentTarget.children].indexOf(/** @type {Element} */ (target))];
+    if (pod)
+      location.assign(objectHref({ kind: "Pod", namespace: pod.namespace ?? ref.namespace, name: pod.name }));
+  };
   return div(
-    { class: "dots", role: "img", "aria-label": `Pods: ${[...said, ...(more ? [more] : [])].join(", ")}` },
+    {
+      class: "dots",
+      onClick,
+      role: "img",
+      "aria-label": `Pods: ${[...said, ...(more ? [more] : [])].join(", ")}`,
+    },
     pods.map(({ namespace = ref.namespace, name, state, status = "Ready", node, outdated }) =>
       i({
         key: `${namespace}/${name}`,
         class: classes("dot", state, outdated && "outdated"),
         title: `${name}\n${status}${node ? ` on ${node}` : ""}${outdated ? ", of an earlier revision" : ""}`,
-        onClick: () => location.assign(objectHref({ kind: "Pod", namespace, name })),
       }),
     ),
     more && span({ class: "more" }, more),
@@ -76,7 +86,7 @@ export function NodeCard({ card, load, isBare }) {
   });
   const facts = [card.addresses?.[0], cores(allocatable.cores ?? 0), bytes(allocatable.memoryBytes ?? 0)];
   return article(
-    { class: `card ${card.state}` },
+    { class: classes("card", card.state, isBare && "bare live") },
     isBare || div({ class: "head" }, h3(null, link(card.ref)), badge(card.state, card.status)),
     p({ class: "facts" }, facts.filter(Boolean).join(" · ")),
     meter("CPU", cores, amounts("cores")),
@@ -99,9 +109,10 @@ export function ApplicationCard({ card, isBare }) {
   return useMemo(
     () =>
       article(
-        { class: `card ${card.state}` },
+        { class: classes("card", card.state, isBare && "bare live") },
         div({ class: "head" }, isBare || h3(null, link(ref)), badge(card.state, card.status)),
-        isBare || p({ class: "facts" }, `${ref.kind.replace(/^StaticPods$/, "Static pods")} in ${ref.namespace}`),
+        isBare ||
+          p({ class: "facts" }, `${ref.kind.replace(/^StaticPods$/, "Static pods")} in ${ref.namespace}`),
         dots(card),
         addresses.length > 0 &&
           ul({ class: "addresses" }, addresses.slice(0, isBare ? undefined : 2).map(address)),
@@ -113,7 +124,10 @@ export function ApplicationCard({ card, isBare }) {
 
 /** Says what the bars of a node mean. */
 export function barLegend() {
-  const entries = [li(null, i({ class: "bar sample" }, i({ class: "used" })), "used"), li(null, i({ class: "requested" }), "requested")];
+  const entries = [
+    li(null, i({ class: "bar sample" }, i({ class: "used" })), "used"),
+    li(null, i({ class: "requested" }), "requested"),
+  ];
   return ul({ class: "legend", "aria-hidden": true }, entries);
 }
 

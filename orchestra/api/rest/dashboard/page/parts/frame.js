@@ -10,7 +10,7 @@ import { Signal, useLoad } from "../lib/signals.js";
 import { useList } from "../lib/streams.js";
 import { h, useEffect, useState } from "../vendor/preact.js";
 import { action, badge, icon } from "./bits.js";
-import { healthOf } from "./health.js";
+import { latestHealth, useHealth } from "./health.js";
 
 const { a, button, div, form, header, img, input, li, main, nav, option, p, select, span, ul } = tags;
 
@@ -114,6 +114,15 @@ function sections(mayHere, mayEverywhere) {
   });
 }
 
+/**
+ * Follows the cluster's health while another view than the overview is shown.
+ * @param {{ namespace: string }} props
+ */
+function Watcher({ namespace }) {
+  useHealth(useOverview({ namespace }), namespace);
+  return null;
+}
+
 /** @param {{ children?: Child }} props */
 export function Frame({ children }) {
   const { parts, namespace } = route.use();
@@ -121,8 +130,7 @@ export function Frame({ children }) {
   const [isOpen, setOpen] = useState(false);
   const user = useLoad(() => whoAmI(), "", { everyMs: 30_000 }).value;
   const [mayHere, mayEverywhere] = [useRights(namespace), useRights("")];
-  const stream = useOverview({ namespace });
-  const health = healthOf(stream, namespace);
+  const health = latestHealth.use();
   useEffect(() => {
     setOpen(false);
     scrollTo(0, 0);
@@ -132,7 +140,7 @@ export function Frame({ children }) {
   );
   const isDark = theme.use() === "dark";
   return div(
-    { class: classes("frame", isOpen && "open", stream.error && "stale") },
+    { class: classes("frame", isOpen && "open", health?.isStale && "stale") },
     action("Skip to the content", () => document.querySelector("h1")?.focus(), "skip"),
     header(
       null,
@@ -152,7 +160,11 @@ export function Frame({ children }) {
         span(null, "Orchestra"),
       ),
       mayEverywhere("list", "", "namespaces") ? h(Namespaces, { namespace }) : namespaceField(namespace),
-      span({ class: "health" }, view && health && a({ href: href([]) }, badge(health.state, health.title))),
+      span(
+        { class: "health" },
+        view && h(Watcher, { namespace }),
+        view && health && a({ href: href([]) }, badge(health.state, health.title)),
+      ),
       createsHere &&
         a(
           { class: "button create", href: href(["create"]), "aria-label": "Create" },
@@ -179,7 +191,9 @@ export function Frame({ children }) {
     ),
     main(
       null,
-      view && stream.error && p({ class: "notice BUSY", role: "status" }, `Not connected. ${health?.detail}`),
+      view &&
+        health?.isStale &&
+        p({ class: "notice BUSY", role: "status" }, `Not connected. ${health.detail}`),
       children,
     ),
   );

@@ -1,8 +1,23 @@
 /** The one sentence that says whether all is well. */
 
 import { counted, sentence, timeOfDay, total } from "../lib/format.js";
+import { Signal } from "../lib/signals.js";
+import { useEffect } from "../vendor/preact.js";
 
-/** @typedef {{ state: State, title: string, detail: string }} Health */
+/** @typedef {{ state: State, title: string, detail: string, isStale?: boolean }} Health */
+
+/** The verdict of whichever view follows the cluster, for the frame around it. */
+export const latestHealth = new Signal(/** @type {Health | undefined} */ (undefined));
+
+/**
+ * Returns the verdict on an overview, and tells the frame.
+ * @param {Parameters<typeof healthOf>} judged
+ */
+export function useHealth(...judged) {
+  const health = healthOf(...judged);
+  useEffect(() => latestHealth.set(health), [JSON.stringify(health)]);
+  return health;
+}
 
 /**
  * Judges an overview. It is never WELL over something that is broken, on its way, or not known.
@@ -10,10 +25,10 @@ import { counted, sentence, timeOfDay, total } from "../lib/format.js";
  * @param {string} namespace
  * @returns {Health | undefined}
  */
-export function healthOf({ value, error }, namespace) {
+function healthOf({ value, error }, namespace) {
   if (error) {
     const since = value ? ` What you see is from ${timeOfDay(value.now)}.` : "";
-    return { state: "IDLE", title: "Not connected", detail: sentence(error.message) + since };
+    return { state: "IDLE", title: "Not connected", detail: sentence(error.message) + since, isStale: true };
   }
   if (!value) return undefined;
   const { nodes = {}, applications = {}, masters = [], problems = [], hidden = [] } = value.summary;

@@ -112,12 +112,14 @@ export function Table({ kind, namespace, query, name, empty, isWide = false }) {
   const row = (item) =>
     tr(
       { key: item.metadata.uid ?? item.metadata.name },
-      columns.map(({ name, draw }) => td({ class: classes(name === "Message" && "long") }, draw(item))),
+      columns.map(({ name, draw }) =>
+        td({ class: classes(name === "Message" && "long"), "data-label": name }, draw(item)),
+      ),
     );
   const more = page.remaining ? `, and about ${number(page.remaining)} more` : "";
   return group(
     div(
-      { class: "table live", role: "group", "aria-label": name, tabIndex: 0 },
+      { class: "table rows live", role: "group", "aria-label": name, tabIndex: 0 },
       table(null, thead(null, tr(null, columns.map(heading))), tbody(null, items.map(row))),
     ),
     pager(

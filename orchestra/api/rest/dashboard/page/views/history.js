@@ -77,20 +77,38 @@ function plots({ samples = {}, marks = [] }, span) {
   );
 }
 
-/** @param {Mark} mark */
-function markItem({
-  id,
-  time: seconds,
-  type,
-  subject,
-  warning,
-  reason = "",
-  text,
-  count = 1,
-  user,
-  fields = [],
-}) {
-  const about = subject && [`${subject.kind} `, link(subject)];
+/**
+ * Joins neighbours that tell the same of several pods of one application.
+ * @param {Mark[]} marks
+ */
+function joined(marks) {
+  /** @type {(Mark & { others: number })[]} */
+  const all = [];
+  /** @param {Mark} mark */
+  const likeness = ({ type, reason, application, subject, user }) =>
+    JSON.stringify([type, reason, application, subject?.kind, user]);
+  for (const mark of marks) {
+    const last = all.at(-1);
+    const isAlike =
+      last &&
+      mark.application &&
+      !mark.fields &&
+      last.time - mark.time < 60 &&
+      likeness(last) === likeness(mark);
+    if (isAlike && mark.subject?.name !== last.subject?.name) last.others++;
+    else all.push({ ...mark, others: 0 });
+  }
+  return all;
+}
+
+/** @param {Mark & { others: number }} mark */
+function markItem(mark) {
+  const { id, time: seconds, type, subject, warning, reason = "", text, count = 1, user, fields = [] } = mark;
+  const about = subject && [
+    `${subject.kind} `,
+    link(subject),
+    mark.others > 0 && ` and ${mark.others} like it`,
+  ];
   const date = new Date(seconds * 1000);
   const isToday = date.toDateString() === new Date(now() * 1000).toDateString();
   const day = isToday ? "" : `${date.toLocaleDateString("en", { weekday: "short" })} `;
@@ -124,7 +142,7 @@ function Timeline({ past: { marks = [], moreMarks } }) {
   const [search, setSearch] = useState("");
   const [withRoutine, setWithRoutine] = useState(false);
   const [count, setCount] = useState(MARKS_AT_ONCE);
-  const shown = marks.filter(
+  const matching = marks.filter(
     ({ type, warning, subject, reason, text, user, fields }) =>
       (withRoutine || type !== "EVENT" || warning) &&
       [subject?.kind, subject?.name, reason, text, user, fields]
@@ -132,6 +150,7 @@ function Timeline({ past: { marks = [], moreMarks } }) {
         .toLowerCase()
         .includes(search.toLowerCase()),
   );
+  const shown = joined(matching);
   return section(
     { class: "timeline", "aria-label": "What happened" },
     div(
@@ -231,7 +250,7 @@ export function HistoryTab({ target }) {
           { class: "facts" },
           `The masters remember from ${new Date(past.begins * 1000).toLocaleString("en-GB")} on.`,
         ),
-      div({ class: "beside wide-first" }, h(Timeline, { past }), past.busiest && busiest(past.busiest)),
+      div({ class: "beside" }, h(Timeline, { past }), past.busiest && busiest(past.busiest)),
     ),
   );
 }

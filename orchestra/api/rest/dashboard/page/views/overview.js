@@ -19,7 +19,7 @@ import {
   Title,
 } from "../parts/bits.js";
 import { ApplicationCard, barLegend, legend, meter, NodeCard, POD_WORDS } from "../parts/cards.js";
-import { healthOf } from "../parts/health.js";
+import { useHealth } from "../parts/health.js";
 import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { a, article, div, h2, h3, li, p, section, span, strong, ul } = tags;
@@ -159,7 +159,7 @@ export function OverviewView() {
     [`${name}.offset`, offsets[name]],
   ]);
   const stream = useOverview({ namespace, search, ...Object.fromEntries(windows) });
-  const [overview, health] = [stream.value, healthOf(stream, namespace)];
+  const [overview, health] = [stream.value, useHealth(stream, namespace)];
 
   /**
    * One list of cards. Without `empty` it is left out while it has none.

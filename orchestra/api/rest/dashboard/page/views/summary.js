@@ -187,11 +187,8 @@ export function SummaryTab(subject) {
   return div(
     { class: "stack" },
     h(Why, subject),
-    div(
-      { class: "beside live" },
-      (isNode || kind.group === "apps" || kind.group === "batch") && h(OwnCard, { target }),
-      h(Facts, subject),
-    ),
+    (isNode || kind.group === "apps" || kind.group === "batch") && h(OwnCard, { target }),
+    h(Facts, subject),
     isPod && containers(object),
     pods &&
       section(

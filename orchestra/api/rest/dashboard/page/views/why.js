@@ -30,7 +30,7 @@ function LastLines({ step }) {
 
 /** @param {Mark} event */
 function eventLine({ id, reason, text, count = 1, time }) {
-  const when = [count > 1 && `${count} times, last `, h(Age, { seconds: time, suffix: " ago" })];
+  const when = ["(", count > 1 && `${count} times, last `, h(Age, { seconds: time, suffix: " ago" }), ")"];
   return li({ key: id }, strong(null, reason), ` ${text} `, span({ class: "facts" }, when));
 }
 
@@ -77,6 +77,7 @@ export function Why({ target, object, may }) {
   /** @type {Step[]} */
   const steps = value?.steps ?? [];
   const [first] = steps;
+  if (!value && !error) return p({ class: "notice IDLE loading" }, "Looking for the reason…");
   if (!first) return failure(error);
   if (steps.length === 1 && !first.advice && !first.events) {
     return p(

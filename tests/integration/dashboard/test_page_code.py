@@ -1,0 +1,41 @@
+"""The page's code is formatted, linted and typed, and its libraries are the locked ones."""
+
+import re
+
+import pytest
+
+from orchestra.api.rest.dashboard.files import PAGE, file_named, names
+from scripts.page import MODULES, problems, vendored
+
+needs_tools = pytest.mark.skipif(
+    not MODULES.exists(), reason="the checkers are missing (./scripts/install page-tools)"
+)
+
+
+@needs_tools
+def test_the_checkers_are_content():
+    assert problems() == ""
+
+
+@needs_tools
+def test_the_bundled_libraries_are_what_the_lock_file_gives():
+    kept = {path.name: path.read_text(encoding="utf-8") for path in (PAGE / "vendor").iterdir()}
+    assert [name for name, text in vendored().items() if kept.pop(name, None) != text] == []
+    assert not kept
+
+
+def test_the_page_is_small():
+    assert sum(len(file_named(name).compressed) for name in names()) < 400_000
+
+
+def test_the_modules_of_the_first_view_are_all_preloaded():
+    needed, waiting = set(), [PAGE / "main.js"]
+    while waiting:
+        module = waiting.pop()
+        imported = {
+            (module.parent / each).resolve() for each in re.findall(r'from "(\.[^"]+)"', module.read_text())
+        }
+        waiting += imported - needed
+        needed |= imported
+    preloaded = re.findall(r'modulepreload" href="([^"]+)"', (PAGE / "index.html").read_text())
+    assert {PAGE / each for each in preloaded} == needed

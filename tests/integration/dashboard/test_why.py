@@ -1,0 +1,81 @@
+"""One click leads from the overview to the cause, and the command that it names helps."""
+
+import re
+
+from playwright.async_api import expect
+
+from tests.integration.dashboard.visits import MARKS, card, go, service, verdict, workload
+
+pytestmark = MARKS
+
+
+async def why_of(page, name):
+    await verdict(page).get_by_role("link", name=f"Why? {name}").click()
+    return page.get_by_role("region", name="Why")
+
+
+async def test_a_crash_is_followed_from_the_deployment_to_the_last_lines_of_the_container(site):
+    crashing = workload("pay", "echo DATABASE_URL is not set; exit 3", replicas=2)
+    async with site.namespace(crashing) as namespace, site.visit(namespace=namespace) as page:
+        await expect(verdict(page)).to_contain_text("1 application needs attention")
+        why = await why_of(page, "pay")
+        chain = ["Deployment pay", "ReplicaSet pay-", "Pod pay-", "Container main"]
+        await expect(why.locator(".about")).to_have_text([re.compile(f"^{each}") for each in chain])
+        await expect(why).to_contain_text("It has ended with the exit code 3.")
+        await expect(why.get_by_role("figure")).to_contain_text("DATABASE_URL is not set")
+        await expect(why.locator(".command code")).to_contain_text("--previous")
+        command = await why.locator(".command code").inner_text()
+        assert await site.run(command.removeprefix("orchestra ")) == "DATABASE_URL is not set\n"
+
+
+async def test_the_schedulers_advice_gives_the_pod_a_node(site):
+    greedy = workload("search", resources={"requests": {"memory": "1100Mi"}})
+    async with site.namespace(greedy) as namespace, site.visit(namespace=namespace) as page:
+        why = await why_of(page, "search")
+        await expect(why).to_contain_text(re.compile(r"No node takes it: n\d lacks 76Mi of memory"))
+        command = await why.locator(".command code").first.inner_text()
+        assert command.startswith("orchestra set resources deployment/search")
+        async with (
+            site.user("view", namespace) as viewer,
+            site.visit(f"object/apps/Deployment/{namespace}/search", client=viewer) as limited,
+        ):
+            await expect(limited.get_by_role("region", name="Why")).to_contain_text(
+                "orchestra why pod/search-"
+            )
+        await site.run(command.removeprefix("orchestra "))
+        await expect(page.get_by_text("It wants 1 pod, and 1 is ready.")).to_be_visible()
+
+
+async def test_other_causes_are_named(site):
+    claim = {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "lost"}}]}
+    secret = [{"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "absent", "key": "key"}}}]
+    failing = {"exec": {"command": ["sh", "-c", "echo warming up; false"]}, "periodSeconds": 1}
+    job = {"restartPolicy": "Never", "containers": [{"name": "main", "command": ["false"]}]}
+    objects = (
+        workload("no-claim", pod=claim),
+        workload("no-secret", env=secret),
+        workload("no-image", image="absent:1", imagePullPolicy="Never", command=[]),
+        workload("no-answer", readinessProbe=failing),
+        service("no-pods", "nothing"),
+        service("no-ready-pods", "no-secret"),
+        {
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "metadata": {"name": "once"},
+            "spec": {"backoffLimit": 0, "template": {"spec": job}},
+        },
+    )
+    causes = {
+        "apps/Deployment/{}/no-claim": r"PersistentVolumeClaim lostIt does not exist\.",
+        "apps/Deployment/{}/no-secret": r'It cannot be started\. Secret "absent" not found',
+        "apps/Deployment/{}/no-image": r"Its image absent:1 cannot be fetched.*orchestra set image deployment/no-image",
+        "apps/Deployment/{}/no-answer": r"It runs, and is not ready\. Readiness probe failed: warming up",
+        "-/Service/{}/no-pods": r"No pod has the labels app=nothing",
+        "-/Service/{}/no-ready-pods": r'None of its pods is ready.*Secret "absent" not found',
+        "batch/Job/{}/once": r"It has failed\. Job has reached the specified backoff limit.*exit code 1",
+    }
+    async with site.namespace(*objects) as namespace, site.visit(namespace=namespace) as page:
+        await expect(card(page, "once")).to_contain_text("Failed: BackoffLimitExceeded")
+        for address, cause in causes.items():
+            await go(page, f"object/{address.format(namespace)}")
+            await expect(page.get_by_role("main")).to_contain_text(re.compile(cause, re.DOTALL))

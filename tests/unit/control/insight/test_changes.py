@@ -1,0 +1,65 @@
+"""Who has changed what is noted after the write, and costs a busy master little."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from orchestra.base.clock import SystemClock
+from orchestra.base.errors import AlreadyExists, Unavailable
+from orchestra.control.insight.history.changes import Changes
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, LEASE, SECRET
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.unit.store import samples
+
+
+@asynccontextmanager
+async def noting(failures=0):
+    changes, told = Changes(SystemClock(), lambda kind: kind is SECRET), []
+    objects = ObjectStore(MemoryStore(), clock=SystemClock(), plugins=[changes])
+    await objects.guarded(()).ensure_namespaces()
+
+    async def tell(part):
+        nonlocal failures
+        if (failures := failures - 1) >= 0:
+            raise Unavailable("no master leads")
+        told.extend(part.marks)
+
+    task = asyncio.create_task(changes.run(tell))
+    yield objects, told
+    await asyncio.sleep(10)
+    task.cancel()
+    await asyncio.wait([task])
+
+
+async def test_only_what_a_caller_has_really_changed_is_told_also_after_a_time_without_a_leader():
+    async with noting(failures=3) as (objects, told):
+        await objects.create(samples.deployment("tried"), dry_run=True)
+        await objects.guarded(()).create(samples.deployment("of-a-controller"))
+        await objects.create(samples.sample(LEASE, "routine"))
+        web = await objects.create(samples.deployment("web"))
+        with pytest.raises(AlreadyExists):
+            await objects.create(samples.deployment("web"))
+        web = copy_of(await objects.update(web))
+        web.status.replicas = 1
+        web = copy_of(await objects.update(web, subresource="status"))
+        web.spec.replicas = 4
+        await objects.update(web)
+        await objects.delete(DEPLOYMENT, "default", "web")
+    assert [(mark.reason, mark.subject.name, *mark.fields) for mark in told] == [
+        ("Created", "web"),
+        ("Changed", "web", "spec.replicas: 1 → 4"),
+        ("Deleted", "web"),
+    ]
+
+
+async def test_a_flood_is_counted_instead_of_listed():
+    async with noting() as (objects, told):
+        for number in range(500):
+            await objects.create(samples.sample(CONFIG_MAP, f"c{number}"))
+    assert len(told) < 110
+    assert (
+        told[-1].text == f"Callers made {500 - len(told)} more changes at that moment, which are not listed."
+    )

@@ -1,0 +1,172 @@
+"""An overview that is followed as changes stays what a new one would be."""
+
+import asyncio
+import random
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from orchestra.base.errors import ApiError, BadRequest, Unavailable
+from orchestra.control.insight.board import Board, Masters
+from orchestra.control.insight.overview import overview
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
+from orchestra.pb import insight_v1_pb2 as pb
+from tests.unit.control.agents.leaders import running
+from tests.unit.store import samples
+
+ALL = pb.Window(limit=200)
+
+
+class Seen:
+    """What a client has made of the updates."""
+
+    def __init__(self):
+        self.whole, self.cards, self.updates = pb.OverviewUpdate(), {}, []
+
+    def take(self, update):
+        self.updates.append(update)
+        self.cards |= {card.key: card for card in update.cards}
+        for field in ("summary", "nodes", "applications", "volumes"):
+            if update.HasField(field):
+                getattr(self.whole, field).CopyFrom(getattr(update, field))
+        return self
+
+    def shown(self, listing):
+        return [self.cards[key] for key in getattr(self.whole, listing).keys]
+
+    @property
+    def state(self):
+        return self.whole, self.shown("nodes"), self.shown("applications")
+
+
+@asynccontextmanager
+async def board_of(hub, objects):
+    board = Board(hub, Masters("m1"), objects.clock)
+    task = asyncio.create_task(board.run())
+    yield board
+    task.cancel()
+    await asyncio.wait([task])
+
+
+@asynccontextmanager
+async def following(board, **fields):
+    seen = Seen()
+
+    async def follow():
+        async for update in overview(board, pb.OverviewRequest(watch=True, **fields)):
+            seen.take(update)
+
+    task = asyncio.create_task(follow())
+    await asyncio.sleep(5)
+    yield seen
+    assert not task.done(), task.exception()
+    task.cancel()
+    await asyncio.wait([task])
+
+
+def owned(obj, owner, kind):
+    its = owner.metadata
+    obj.metadata.ownerReferences.add(
+        apiVersion="apps/v1", kind=kind, name=its.name, uid=its.uid, controller=True
+    )
+    return obj
+
+
+async def change_something(objects, rng):
+    app, node, pod = f"app-{rng.randrange(3)}", f"n{rng.randrange(3)}", f"pod-{rng.randrange(8)}"
+    match rng.randrange(9):
+        case 0:
+            made = await objects.create(samples.deployment(app))
+            await objects.create(owned(samples.sample(REPLICA_SET, f"{app}-1"), made, "Deployment"))
+        case 1:
+            await objects.create(samples.node(node))
+        case 2 | 3:
+            new = samples.pod(pod, app=app)
+            new.spec.nodeName, new.spec.terminationGracePeriodSeconds = node, 0
+            if rng.random() < 0.8:
+                owned(new, await objects.get(REPLICA_SET, "default", f"{app}-1"), "ReplicaSet")
+            await objects.create(new)
+        case 4 | 5:
+            found = copy_of(await objects.get(*rng.choice([(POD, "default", pod), (NODE, "", node)])))
+            del found.status.conditions[:]
+            found.status.conditions.add(type="Ready", status=rng.choice(["True", "False"]))
+            await objects.update(found, subresource="status")
+        case 6:
+            made = samples.service(app)
+            made.spec.selector["app"] = app
+            await objects.create(made)
+        case _:
+            kind, name = rng.choice(
+                [
+                    (POD, pod),
+                    (POD, pod),
+                    (NODE, node),
+                    (DEPLOYMENT, app),
+                    (REPLICA_SET, f"{app}-1"),
+                    (SERVICE, app),
+                ]
+            )
+            await objects.delete(kind, "default" * kind.namespaced, name)
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_the_changes_add_up_to_a_new_overview(seed):
+    rng = random.Random(seed)
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+        async with board_of(hub, objects) as board, following(board, nodes=ALL, applications=ALL) as seen:
+            for _ in range(12):
+                for _ in range(rng.randrange(1, 15)):
+                    with suppress(ApiError):
+                        await change_something(objects, rng)
+                    await asyncio.sleep(rng.choice([0, 0, 0.1]))
+                await asyncio.sleep(5)
+                async with (
+                    board_of(hub, objects) as fresh,
+                    following(fresh, nodes=ALL, applications=ALL) as new,
+                ):
+                    assert seen.state == new.state
+            assert seen.cards
+
+
+async def test_a_window_gets_only_its_own_cards_and_a_bad_one_moves_to_the_front():
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+
+        async def set_ready(name, status):
+            node = copy_of(await objects.get(NODE, "", name))
+            del node.status.conditions[:]
+            node.status.conditions.add(type="Ready", status=status)
+            await objects.update(node, subresource="status")
+
+        for number in range(10):
+            await objects.create(samples.node(f"n{number}"))
+            await set_ready(f"n{number}", "True")
+        async with board_of(hub, objects) as board, following(board, nodes=pb.Window(limit=2)) as seen:
+            seen.updates.clear()
+            await objects.create(
+                owned(samples.pod("p"), await objects.create(samples.deployment("d")), "Deployment")
+            )
+            await set_ready("n7", "False")
+            await asyncio.sleep(5)
+            assert [card.ref.name for update in seen.updates for card in update.cards] == ["n7"]
+            assert [card.ref.name for card in seen.shown("nodes")] == ["n7", "n0"]
+            assert (seen.whole.nodes.total, dict(seen.whole.summary.nodes)) == (10, {"WELL": 9, "BAD": 1})
+
+
+async def test_the_census_is_dropped_when_nobody_looks_and_a_stream_ends_with_the_term():
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+        await objects.create(samples.pod("p"))
+        async with board_of(hub, objects) as board:
+            with pytest.raises(BadRequest, match="at most 200"):
+                await anext(overview(board, pb.OverviewRequest(nodes=pb.Window(limit=201))))
+            async with following(board):
+                assert board.census.applications.by_name
+            await asyncio.sleep(70)
+            assert not board.census.applications.by_name
+            updates = overview(board, pb.OverviewRequest(watch=True))
+            assert (await anext(updates)).summary.pods == {"BUSY": 1}
+        with pytest.raises(Unavailable):
+            await anext(updates)
