@@ -27,6 +27,10 @@ BUCKETS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 _THRESHOLD_MS: Final = 250
 _BUSY_SECONDS: Final = 0.002
 _IDLE_SECONDS: Final = 0.1
+# After an interval with less work than _LULL_WORK_SECONDS the timer waits longer. On a slow machine the short
+# timer alone takes _BUSY_SHARE, and would keep the loop busy for ever.
+_LULL_SECONDS: Final = 0.01
+_LULL_WORK_SECONDS: Final = 0.0005
 # A loop is idle again once it has used less than this share of a core for so long. A short pause is not
 # enough: on a crowded machine the signal comes late, and the short turns until then count as one.
 _BUSY_SHARE: Final = 0.05
@@ -97,7 +101,8 @@ class TurnWatch:
         if computed >= self._threshold:
             self._report(now, waited, computed)
         is_idle = self._has_calmed(now, used, computed)
-        delay = _IDLE_SECONDS if is_idle else _BUSY_SECONDS
+        is_lull = computed < _LULL_WORK_SECONDS
+        delay = _IDLE_SECONDS if is_idle else _LULL_SECONDS if is_lull else _BUSY_SECONDS
         self._due, self._used, self._stack = now + delay, used, ""
         self._timer = self._loop.call_later(delay, self._fire)
         self._is_idle = is_idle

@@ -48,3 +48,14 @@ def test_a_threshold_that_is_no_number_is_refused(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv(THRESHOLD_VARIABLE, "20ms")
     with pytest.raises(UsageError, match="positive number of milliseconds, not '20ms'"):
         uvloop.run(main())
+
+
+def test_the_watch_does_not_keep_a_quiet_loop_busy() -> None:
+    async def firings_in_a_lull() -> int:
+        with TurnWatch() as watch:
+            # This is shorter than the time after which a loop counts as idle.
+            await asyncio.sleep(0.4)
+            return sum(watch.processor.counts)
+
+    # The short timer alone would fire 200 times. A busy machine only lowers the count.
+    assert asyncio.run(firings_in_a_lull()) < 120
