@@ -1,4 +1,4 @@
-# A small shop for a look at the dashboard: a front end under changing load, a queue, workers and a nightly job.
+# A small shop for a look at the dashboard: a front end under changing load, workers, a journal and a nightly job.
 # Its programs come from the nodes' own files, so it needs no image.
 apiVersion: v1
 kind: Namespace

@@ -158,7 +158,7 @@ async def _change(cluster: LocalCluster, client: Client, browser: "Browser") -> 
     """Times the way from a cordon's request to the frame that shows it, and to a watch of gRPC."""
     on_screen, at_watch = [], []
     async with await _open(cluster, client, browser) as page:
-        node = await page.locator(".nodes h3").first.inner_text()
+        node = await page.locator(".nodes h3").first.text_content() or ""
         watch = changes(client, NODE, "", node)
         await anext(watch)
         for number in range(1, CHANGES + 1):

@@ -40,7 +40,7 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         raise BadRequest(f"a window has at most {WINDOW_MAX} cards: ask for the others with an offset")
     if len(request.search) > _SEARCH_CHARS_MAX:
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
-    rights, namespace = Rights(), request.application.namespace or request.namespace
+    rights, namespace = Rights(is_stream=True), request.application.namespace or request.namespace
     listed = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
     viewer = _Viewer(
         board,

@@ -1,10 +1,12 @@
 """Finds what the caller of the current call may see of an answer."""
 
+from typing import Final
+
 from orchestra.objects.kinds import Kind
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes
 
-MEMBERS = Attributes("list", ORCHESTRA_GROUP, "members")
+MEMBERS: Final = Attributes("list", ORCHESTRA_GROUP, "members")
 
 
 def listing(kind: Kind, namespace: str = "") -> Attributes:
@@ -13,17 +15,21 @@ def listing(kind: Kind, namespace: str = "") -> Attributes:
 
 
 class Rights:
-    """Asks for each right once, and remembers the resources for which the answer was no."""
+    """Asks for each right once, and remembers the resources for which the answer was no.
 
-    def __init__(self) -> None:
+    A call that `is_stream` ends when its caller loses a right that it has used.
+    """
+
+    def __init__(self, *, is_stream: bool = False) -> None:
+        self._is_stream = is_stream
         self._caller = CALLER.get()
         self._answers: dict[Attributes, bool] = {}
 
     async def has(self, asked: Attributes) -> bool:
-        """Whether the caller has a right. A stream ends when its caller loses one that it has used."""
+        """Whether the caller has a right."""
         if (answer := self._answers.get(asked)) is None:
             answer = self._answers[asked] = await self._caller.may(asked)
-            if answer:
+            if answer and self._is_stream:
                 await self._caller.require(asked)
         return answer
 

@@ -117,7 +117,8 @@ class Gate:
         """The store is open."""
         self._authenticator.attach(records, policy)
         self.flows.attach(policy.informers.of)
-        records.on_removal, policy.on_loss = self._doubt, self._doubt_objects
+        records.on_removal = self._doubt
+        records.on_session_end = policy.on_loss = self._doubt_objects
 
     @property
     def records(self) -> Records:

@@ -62,6 +62,8 @@ class Records:
         self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential is gone.
         self.on_removal: Callable[[], None] = lambda: None
+        # Called in its place for a browser's session. Any user ends those, and no agent rests on one.
+        self.on_session_end: Callable[[], None] = lambda: None
         self._store = GuardedStore(store)
         self._clock = clock
         self._revision = 0
@@ -116,9 +118,12 @@ class Records:
 
     def _take_credential(self, kv: KeyValue) -> None:
         id_ = kv.key.removeprefix(layout.CREDENTIALS).decode(errors="replace")
+        was_session = id_ in self.by_id and self.by_id[id_].HasField("session")
         self._set(id_, None)
         if kv.value:
             self._set(id_, pb.Credential.FromString(kv.value))
+        elif was_session:
+            self.on_session_end()
         else:
             self.on_removal()
 

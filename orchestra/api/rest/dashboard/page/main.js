@@ -22,6 +22,34 @@ const VIEWS = new Map([
   ["object", async () => (await import("./views/object.js")).ObjectView],
 ]);
 
+/** @type {Promise<unknown> | undefined} */
+let otherStyles;
+
+/** Adds the style sheets of the other views, once. The first view does not wait for them. */
+function loadOtherStyles() {
+  /** @param {string} href */
+  const add = (href) =>
+    new Promise((done) => {
+      const link = Object.assign(document.createElement("link"), {
+        rel: "stylesheet",
+        href,
+        onload: done,
+        onerror: done,
+      });
+      document.head.append(link);
+    });
+  otherStyles ??= Promise.all(
+    ["styles/objects.css", "styles/text.css", "styles/history.css", "vendor/uplot.css"].map(add),
+  );
+  return otherStyles;
+}
+
+/** @param {string} name */
+async function loadView(name) {
+  const load = VIEWS.get(name);
+  return load ? (await Promise.all([load(), loadOtherStyles()]))[0] : NoSuchView;
+}
+
 function NoSuchView() {
   return group(
     h(Title, { text: "No such page" }),
@@ -32,7 +60,7 @@ function NoSuchView() {
 /** @param {{ name: string }} props */
 function View({ name }) {
   const [defect] = useErrorBoundary((error) => console.error(error));
-  const { value, error } = useLoad(VIEWS.get(name) ?? (async () => NoSuchView), name);
+  const { value, error } = useLoad(() => loadView(name), name);
   if (defect || error) return group(h(Title, { text: "This cannot be shown" }), failure(defect ?? error));
   if (!name) return h(OverviewView, null);
   return value ? h(value, null) : loading();

@@ -4,7 +4,7 @@ const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 /** @param {number} value */
 function short(value) {
-  return value.toLocaleString("en", { maximumFractionDigits: value < 1 ? 2 : value < 100 ? 1 : 0 });
+  return number(Number(value.toFixed(value < 1 ? 2 : value < 100 ? 1 : 0)));
 }
 
 /** @param {number} value */
@@ -19,9 +19,12 @@ export function cores(value) {
   return value < 1 ? `${short(value * 1000)}m` : `${short(value)} ${value === 1 ? "core" : "cores"}`;
 }
 
-/** @param {number} value */
+/**
+ * Groups the digits of a number. Intl would do that too, but loading it delays the first view.
+ * @param {number} value
+ */
 export function number(value) {
-  return value.toLocaleString("en");
+  return String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
 /**

@@ -14,7 +14,7 @@ const { a, button, code, div, form, h2, i, input, label, li, ol, p, section, str
 const { table, tbody, td, th, thead, time, tr, ul } = tags;
 
 const SPANS = { "15 min": 900, "1 h": 3600, "6 h": 6 * 3600, "24 h": 24 * 3600 };
-const AGAIN_MS = 5000;
+const AGAIN_MS = 10_000;
 const MARKS_AT_ONCE = 50;
 const MEASURED = /^(|Pod|Node|Namespace|Deployment|StatefulSet|DaemonSet|Job|CronJob|ReplicationController)$/;
 

@@ -6,11 +6,12 @@ import { PODS, pathOf } from "../lib/kinds.js";
 import { withoutEscapes } from "../lib/logs.js";
 import { useLoad } from "../lib/signals.js";
 import { Age, Command, failure, icon, link, prose } from "../parts/bits.js";
-import { h } from "../vendor/preact.js";
+import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { div, figcaption, figure, h2, li, ol, p, pre, section, span, strong, ul } = tags;
 
-const AGAIN_MS = 3000;
+// An object that is well seldom becomes otherwise without a change of its own.
+const AGAIN_MS = { unwell: 3000, well: 15_000 };
 const TAIL = { tailLines: 8, limitBytes: 4000 };
 
 /**
@@ -69,14 +70,16 @@ function stepItem(step, showsLog) {
 
 /** @param {import("./object.js").Subject} subject */
 export function Why({ target, object, may }) {
+  const [isWell, setWell] = useState(false);
   const { value, error } = useLoad(
     (signal) => call("insight/v1/why", { query: { ...target }, signal }),
     object.metadata.uid,
-    { everyMs: AGAIN_MS, version: object.metadata.resourceVersion },
+    { everyMs: AGAIN_MS[isWell ? "well" : "unwell"], version: object.metadata.resourceVersion },
   );
   /** @type {Step[]} */
   const steps = value?.steps ?? [];
   const [first] = steps;
+  useEffect(() => setWell(Boolean(value) && (!first || first.state === "WELL")), [value]);
   if (!value && !error) return p({ class: "notice IDLE loading" }, "Looking for the reason…");
   if (!first) return failure(error);
   if (steps.length === 1 && !first.advice && !first.events) {
