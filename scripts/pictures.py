@@ -25,14 +25,15 @@ _BROKEN = "echo 'starting worker 2.0'; echo 'error: QUEUE_URL is not set'; exit 
 
 
 class _Scene:
-    def __init__(self, cluster: LocalCluster, client: Client, browser: Browser) -> None:
+    def __init__(self, cluster: LocalCluster, client: Client, browser: Browser, token: str) -> None:
         self._cluster, self._client, self._browser = cluster, client, browser
+        self._flags = f"--server={cluster.server}", f"--token={token}", "--namespace=shop"
 
     async def type(self, line: str) -> None:
         """Runs a command in the shop's namespace. Raises: RuntimeError."""
         errors = io.StringIO()
         if await run(
-            [f"--server={self._cluster.server}", "-n", "shop", *shlex.split(line)],
+            [*self._flags, *shlex.split(line)],
             out=io.StringIO(),
             err=errors,
         ):
@@ -63,17 +64,17 @@ async def _play(backups: str) -> None:
     )
     async with cluster, Client(cluster.server, credentials=NO_CREDENTIALS) as owner, chromium() as browser:
         await wait_for_nodes(owner, cluster, lambda line: None)
-        await _Scene(cluster, owner, browser).type(f"apply --wait -f {ROOT / 'examples/shop.yaml'}")
         admin = await owner.create_user("admin", ["system:masters"])
         credentials = NO_CREDENTIALS._replace(authorities=admin.certificate.authorities, token=admin.token)
         async with Client(cluster.server, credentials=credentials) as client:
-            await _disturb(_Scene(cluster, client, browser), cluster)
+            await _disturb(_Scene(cluster, client, browser, admin.token), cluster)
 
 
 async def _disturb(scene: _Scene, cluster: LocalCluster) -> None:
+    await scene.type(f"apply --wait -f {shlex.quote(str(ROOT / 'examples/shop.yaml'))}")
     await scene.type("expose deploy/storefront --host=shop.localhost")
     await asyncio.sleep(100)
-    overview = await scene.open("", size=(1360, 960))
+    overview = await scene.open("", size=(1360, 916))
     await expect(overview.locator(".nodes .used").first).to_be_attached()
     await scene.type("set env deploy/storefront RELEASE=2.4")
     await _take(overview, "overview", ".card:has(.outdated):has(.dot.WELL:not(.outdated)):has(.dot.BUSY)")
@@ -85,7 +86,7 @@ async def _disturb(scene: _Scene, cluster: LocalCluster) -> None:
     patch = json.dumps({"spec": {"template": {"spec": {"containers": [worker]}}}})
     await scene.type(f"patch deploy/workers -p {shlex.quote(patch)}")
     await asyncio.sleep(45)
-    await _take(await scene.open("object/apps/Deployment/shop/workers", size=(1360, 700)), "why", ".why pre")
+    await _take(await scene.open("object/apps/Deployment/shop/workers", size=(1360, 780)), "why", ".why pre")
     await _take(await scene.open("history", "dark"), "history", ".plots canvas")
     await _take(await scene.open("", "dark", (390, 780)), "phone", ".dots")
 

@@ -93,9 +93,7 @@ def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Jo
     if kind is kinds.DEPLOYMENT and obj.spec.paused:
         return Verdict(BUSY, f"Paused, {counted}")
     updated = updated_pods(obj)
-    return Verdict(
-        BUSY, counted if updated is None else f"Rolling out, {updated} of {progress.wanted} updated"
-    )
+    return Verdict(BUSY, counted if updated is None else f"{updated} of {progress.wanted} updated")
 
 
 def updated_pods(obj: ApiObject) -> int | None:

@@ -121,9 +121,9 @@ class Sessions:
 
         def plan() -> CredentialChange:
             found = self._records.by_id.get(id_)
-            return (), [found] if found is not None and found.HasField(
-                "session"
-            ) and found.name == user else []
+            if found is None or not found.HasField("session") or found.name != user:
+                return (), ()
+            return (), [found]
 
         await self._records.change_credentials(plan)
 

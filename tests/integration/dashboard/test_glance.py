@@ -28,8 +28,7 @@ async def test_an_application_appears_with_its_pods_and_its_address_and_goes_aga
 
 
 async def test_a_rollout_is_watched_as_it_happens(site, tmp_path):
-    gate = site.cluster.data_dir.parent / f"gate-{tmp_path.name}"
-    gate.mkdir()
+    gate = tmp_path
     (gate / "1").touch()
     volume = {"volumes": [{"name": "gate", "hostPath": {"path": str(gate)}}]}
     web = workload(
@@ -43,7 +42,7 @@ async def test_a_rollout_is_watched_as_it_happens(site, tmp_path):
     async with site.namespace(web) as namespace, site.visit(namespace=namespace) as page:
         await expect(card(page, "web")).to_contain_text("2 of 2 ready")
         await site.run(f"set env deploy/web RELEASE=2 -n {namespace}")
-        await expect(card(page, "web")).to_contain_text("Rolling out, 1 of 2 updated")
+        await expect(card(page, "web")).to_contain_text("1 of 2 updated")
         await expect(card(page, "web").locator(".dot.WELL.outdated")).to_have_count(2)
         await expect(card(page, "web").locator(".dot.BUSY:not(.outdated)")).to_have_count(1)
         await expect(verdict(page)).to_contain_text("1 application is on its way")
@@ -82,6 +81,11 @@ async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backup
         await verdict(page).get_by_role("link", name="Why? n3").click()
         await expect(page.get_by_role("region", name="Why")).to_contain_text("Switch the machine on")
 
+        await page.get_by_role("link", name="History").last.click()
+        await expect(page.locator(".timeline .FAILOVER").filter(has_text="Node n3")).to_have_text(
+            re.compile("The node was lost")
+        )
+
         await go(page, "")
         other = next(each for name, each in site.cluster.masters.items() if name != "m1")
         site.cluster.kill(other)
@@ -89,6 +93,35 @@ async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backup
         await expect(verdict(page)).to_contain_text("1 master")
         site.cluster.kill(site.cluster.masters["m1"])
         await expect(verdict(page)).to_contain_text("Not connected")
+
+
+async def test_a_page_has_what_its_pods_use_and_a_cron_job_its_own_jobs(site):
+    def cron_job(name):
+        pod = {"restartPolicy": "Never", "containers": [{"name": "main", "command": ["true"]}]}
+        spec = {
+            "schedule": "0 0 29 2 *",
+            "suspend": True,
+            "jobTemplate": {"spec": {"template": {"spec": pod}}},
+        }
+        return {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": name}, "spec": spec}
+
+    eater = workload(
+        "eater", command=["python3", "-c", "import time; held = b'x' * (50 << 20); time.sleep(999)"]
+    )
+    async with (
+        site.namespace(eater, cron_job("mail"), cron_job("mail-all")) as namespace,
+        site.visit(namespace=namespace) as page,
+    ):
+        await card(page, "eater").locator(".dot.WELL").click()
+        await expect(page.locator(".details")).to_contain_text(
+            re.compile(r"of CPU, [56]\d(\.\d)? MiB of memory")
+        )
+        await go(page, f"object/apps/Deployment/{namespace}/eater")
+        await expect(page.locator('td[data-label="Memory"]')).to_have_text(re.compile(r"[56]\d(\.\d)? MiB"))
+        for name in ("mail", "mail-all"):
+            await site.run(f"create job {name}-now --from=cronjob/{name} -n {namespace}")
+        await go(page, f"object/batch/CronJob/{namespace}/mail")
+        await expect(page.get_by_role("group", name="Jobs").get_by_role("link")).to_have_text(["mail-now"])
 
 
 async def test_a_custom_kind_has_a_table_and_a_page(site):

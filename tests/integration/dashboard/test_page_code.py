@@ -1,11 +1,13 @@
 """The page's code is formatted, linted and typed, and its libraries are the locked ones."""
 
 import re
+import tomllib
 
 import pytest
 
 from orchestra.api.rest.dashboard.files import PAGE, file_named, names
 from scripts.page import MODULES, problems, vendored
+from scripts.programs import ROOT
 
 needs_tools = pytest.mark.skipif(
     not MODULES.exists(), reason="the checkers are missing (./scripts/install page-tools)"
@@ -22,6 +24,12 @@ def test_the_bundled_libraries_are_what_the_lock_file_gives():
     kept = {path.name: path.read_text(encoding="utf-8") for path in (PAGE / "vendor").iterdir()}
     assert [name for name, text in vendored().items() if kept.pop(name, None) != text] == []
     assert not kept
+
+
+def test_the_wheel_takes_every_file_that_is_served():
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
+    patterns = settings["package-data"]["orchestra.api.rest.dashboard"]
+    assert {path for each in patterns for path in PAGE.parent.glob(each)} == {PAGE / name for name in names()}
 
 
 def test_the_page_is_small():

@@ -26,6 +26,7 @@ from orchestra.store.objects.encoding import UnreadableObject
 log = get_logger("insight")
 
 _RETRY_SECONDS: Final = 1.0
+_JOINING_SECONDS: Final = 60
 # Marks of their own tell what events with these reasons do.
 _TOLD_OTHERWISE: Final = frozenset(("NodeNotReady", "NodeReady"))
 _NAME_CHARS_MAX: Final = 253
@@ -102,13 +103,14 @@ class Marker:
                 await asyncio.sleep(_RETRY_SECONDS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if old is not None and new is not None and is_ready(new) != is_ready(old):
-            reason, text = (
-                ("NodeReady", "The node is ready again.")
-                if is_ready(new)
-                else ("NodeLost", "The node was lost.")
-            )
-            self._mark(pb.Mark.FAILOVER, new, reason, text)
+        if old is None or new is None or is_ready(new) == is_ready(old):
+            return
+        # A machine that joins is not ready for its first moment.
+        is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
+        if not is_ready(new):
+            self._mark(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
+        elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
+            self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
     def _workload_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if old is None or new is None:

@@ -96,7 +96,7 @@ QUOTA = [{"type": "ReplicaFailure", "status": "True", "message": "exceeded quota
             deployment(2, replicas=3, updatedReplicas=1),
             {WELL: 2, BUSY: 1},
             BUSY,
-            "Rolling out, 1 of 2 updated",
+            "1 of 2 updated",
         ),
         (deployment(0), {}, IDLE, "Scaled to zero"),
         (deployment(0, {"orchestra.dev/asleep": "2"}), {}, IDLE, "Asleep"),

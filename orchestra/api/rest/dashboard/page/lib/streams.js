@@ -2,10 +2,11 @@
 
 import { useLayoutEffect, useState } from "../vendor/preact.js";
 import { ApiError, call, hasCode, openSocket } from "./api.js";
-import { isVisible } from "./signals.js";
+import { isVisible, pause } from "./signals.js";
 
 const RETRY_MS = 250;
 const RETRY_MS_MAX = 3000;
+const UNWATCHED_MS = 10_000;
 export const AS_TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
 
 /**
@@ -93,6 +94,24 @@ export function useStream(attempt, key, keepsValue = false) {
   return state.key === key || keepsValue ? state : {};
 }
 
+/**
+ * Passes on the events of a watch until it ends. Some kinds cannot be watched, and some users may not watch:
+ * then it waits a while, after which its caller reads again.
+ * @param {string} path
+ * @param {Query} query
+ * @param {AbortSignal} signal
+ * @param {(event: { type: string, object: Json }) => void} take
+ */
+async function watchOrWait(path, query, signal, take) {
+  const socket = openSocket(path, { ...query, watch: true }, "json");
+  let hasOpened = false;
+  socket.onopen = () => {
+    hasOpened = true;
+  };
+  await readSocket(socket, signal, (data) => take(JSON.parse(data)));
+  if (!hasOpened) await pause(UNWATCHED_MS, signal);
+}
+
 /** @param {Metadata} metadata */
 export function keyOf({ namespace, name }) {
   return namespace ? `${namespace}/${name}` : name;
@@ -137,16 +156,13 @@ export function useList(path, query, { limit = 100, asTable = false, keepsValue 
     // A table's cells hold ages, so its watch ends each minute and it is listed anew.
     const watch = {
       ...query,
-      watch: true,
       resourceVersion,
       keyUpTo: lastKey,
       accept,
       timeoutSeconds: asTable && 60,
     };
     let frame = 0;
-    // Kinds such as PodMetrics cannot be watched. Their socket fails, and they are listed again and again.
-    await readSocket(openSocket(path, watch, "json"), signal, (data) => {
-      const { type, object } = JSON.parse(data);
+    await watchOrWait(path, watch, signal, ({ type, object }) => {
       if (type === "ERROR") throw new ApiError(object);
       for (const item of asTable ? rowsOf(object) : [object]) {
         if (type === "DELETED") items.delete(keyOf(item.metadata));
@@ -178,8 +194,7 @@ export function useObject(collection, name) {
       }),
     );
     const fieldSelector = `metadata.name=${name.replace(/[\\,=]/g, "\\$&")}`;
-    await readSocket(openSocket(collection, { watch: true, fieldSelector }, "json"), signal, (data) => {
-      const { type, object } = JSON.parse(data);
+    await watchOrWait(collection, { fieldSelector }, signal, ({ type, object }) => {
       if (type !== "ERROR") show(type === "DELETED" ? null : object);
     });
   };

@@ -1,9 +1,10 @@
 /** The live table of any kind, with the columns that the masters give it. */
 
 import { classes, tags } from "../lib/dom.js";
-import { number, secondsOf } from "../lib/format.js";
+import { bytes, cores, number, secondsOf } from "../lib/format.js";
 import { pathOf, refOf } from "../lib/kinds.js";
-import { useList } from "../lib/streams.js";
+import { keyOf, useList } from "../lib/streams.js";
+import { useUsage } from "../lib/usage.js";
 import { h, useState } from "../vendor/preact.js";
 import { Age, badge, failure, group, link, loading, pager } from "./bits.js";
 
@@ -66,11 +67,9 @@ function columnsOf(kind, columns, { withNamespace, isWide }) {
       Age: (item) => h(Age, { seconds: created(item) }),
     };
     const draw = (Object.hasOwn(special, name) && special[name]) || text;
-    shown.push({
-      name,
-      draw,
-      order: name === "Age" || name === "Last Seen" ? (item) => -created(item) : text,
-    });
+    /** @type {Record<string, Shown["order"]>} */
+    const orders = { Age: (item) => -created(item), "Last Seen": (item) => -item.metadata.resourceVersion };
+    shown.push({ name, draw, order: (Object.hasOwn(orders, name) && orders[name]) || text });
   });
   /** @param {ApiObject} item */
   const namespace = (item) => item.metadata.namespace ?? "";
@@ -79,10 +78,32 @@ function columnsOf(kind, columns, { withNamespace, isWide }) {
 }
 
 /**
- * Give it a new key with each new query, so that it begins at the first page.
- * @param {{ kind: Kind, namespace?: string, query: Query, name: string, empty: string, isWide?: boolean }} props
+ * The columns for what pods use. The largest come first when one sorts by them.
+ * @param {Map<string, Amounts> | undefined} usage
+ * @returns {Shown[]}
  */
-export function Table({ kind, namespace, query, name, empty, isWide = false }) {
+function usageColumns(usage) {
+  /** @type {(name: string, field: keyof Amounts, format: (value: number) => string) => Shown} */
+  const column = (name, field, format) => {
+    const order = (/** @type {ApiObject} */ item) => -(usage?.get(keyOf(item.metadata))?.[field] ?? -1);
+    return { name, order, draw: (item) => (order(item) > 0 ? "–" : format(Math.abs(order(item)))) };
+  };
+  return [column("CPU", "cores", cores), column("Memory", "memoryBytes", bytes)];
+}
+
+/**
+ * Give it a new key with each new query, so that it begins at the first page.
+ * @param {object} props
+ * @param {Kind} props.kind
+ * @param {string} [props.namespace]
+ * @param {Query} props.query
+ * @param {string} props.name
+ * @param {string} props.empty what it says while it has no row
+ * @param {boolean} [props.isWide] whether it has all columns
+ * @param {boolean} [props.withUsage] whether its pods are measured, if they fit on one page
+ * @param {string} [props.owner] the uid of the object that owns all its rows
+ */
+export function Table({ kind, namespace, query, name, empty, isWide = false, withUsage, owner }) {
   const [starts, setStarts] = useState(/** @type {string[]} */ ([]));
   const [sorting, setSorting] = useState({ name: kind.kind === "Event" ? "Last Seen" : "", sign: 1 });
   const options = { limit: PAGE_SIZE, asTable: true, keepsValue: true };
@@ -91,12 +112,18 @@ export function Table({ kind, namespace, query, name, empty, isWide = false }) {
     { ...query, keyAfter: starts.at(-1) },
     options,
   );
+  const isMeasured = Boolean(withUsage && page && !page.lastKey && !starts.length);
+  const usage = useUsage(namespace, isMeasured && query);
   if (!page) return failure(error) ?? loading();
-  if (!page.items.length && !starts.length) return p({ class: "empty" }, empty);
+  const rows = page.items.filter(
+    ({ metadata }) => !owner || metadata.ownerReferences?.some(({ uid }) => uid === owner),
+  );
+  if (!rows.length && !page.lastKey && !starts.length) return p({ class: "empty" }, empty);
 
   const columns = columnsOf(kind, page.columns, { withNamespace: kind.isNamespaced && !namespace, isWide });
+  if (isMeasured) columns.push(...usageColumns(usage));
   const { order } = columns.find((column) => column.name === sorting.name) ?? {};
-  const items = page.items.toSorted((one, other) => {
+  const items = rows.toSorted((one, other) => {
     const [first = 0, second = 0] = [order?.(one), order?.(other)];
     const isNumeric = typeof first === "number" && typeof second === "number";
     return sorting.sign * (isNumeric ? first - second : collator.compare(String(first), String(second)));

@@ -103,12 +103,14 @@ function joined(marks) {
 
 /** @param {Mark & { others: number }} mark */
 function markItem(mark) {
-  const { id, time: seconds, type, subject, warning, reason = "", text, count = 1, user, fields = [] } = mark;
+  const { id, time: seconds, type, subject, warning, reason = "", count = 1, user, fields = [] } = mark;
   const about = subject && [
     `${subject.kind} `,
     link(subject),
     mark.others > 0 && ` and ${mark.others} like it`,
   ];
+  // Events repeat the name of their pod, with its uid.
+  const text = mark.text?.replace(/ in pod \S+\([\da-f-]{36}\)/, "");
   const date = new Date(seconds * 1000);
   const isToday = date.toDateString() === new Date(now() * 1000).toDateString();
   const day = isToday ? "" : `${date.toLocaleDateString("en", { weekday: "short" })} `;

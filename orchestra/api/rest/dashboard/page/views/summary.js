@@ -2,13 +2,14 @@
 
 import { call } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
-import { secondsOf } from "../lib/format.js";
+import { bytes, cores, secondsOf } from "../lib/format.js";
 import { EVENTS, groupOf, PODS, pathOf, podsOf } from "../lib/kinds.js";
 import { refQuery, useOverview } from "../lib/overview.js";
 import { href } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
-import { AS_TABLE } from "../lib/streams.js";
-import { Age, badge, group, link } from "../parts/bits.js";
+import { AS_TABLE, keyOf } from "../lib/streams.js";
+import { useUsage } from "../lib/usage.js";
+import { Age, badge, link } from "../parts/bits.js";
 import { ApplicationCard, NodeCard } from "../parts/cards.js";
 import { Table } from "../parts/table.js";
 import { h } from "../vendor/preact.js";
@@ -16,7 +17,6 @@ import { Why } from "./why.js";
 
 const { a, dd, div, dl, dt, h2, li, section, table, tbody, td, th, thead, tr, ul } = tags;
 
-const DISCOVERED = { verbs: [], subresources: [] };
 // These cells are told better elsewhere on the page.
 const TOLD = /^(Name|Age|Created At|Node|Nominated Node|Readiness Gates|Labels)$/;
 // It repeats the whole object, and so the values of a Secret.
@@ -56,8 +56,8 @@ function chips(entries) {
   );
 }
 
-/** @param {Subject} subject */
-function Facts({ kind, object }) {
+/** @param {Subject & { used?: Amounts }} props */
+function Facts({ kind, object, used }) {
   const { metadata, spec } = object;
   const path = pathOf(kind, metadata.namespace, metadata.name);
   const row = useLoad((signal) => call(path, { accept: AS_TABLE, signal }), path, {
@@ -81,6 +81,7 @@ function Facts({ kind, object }) {
   /** @type {[string, Child][]} */
   const facts = [
     ...cells,
+    ["Uses", used && `${cores(used.cores ?? 0)} of CPU, ${bytes(used.memoryBytes ?? 0)} of memory`],
     ["Node", typeof spec?.nodeName === "string" && link({ kind: "Node", name: spec.nodeName })],
     ["Created", h(Age, { seconds: secondsOf(metadata.creationTimestamp), suffix: " ago" })],
     ["Belongs to", chips(owners)],
@@ -177,46 +178,54 @@ function conditions({ status }) {
   return smallTable("Conditions", ["Type", "Status", "For", "Reason", "Message"], rows);
 }
 
+/**
+ * A live table of the objects that belong to another one.
+ * @param {string} name
+ * @param {Omit<Kind, "verbs" | "subresources">} kind
+ * @param {Omit<Parameters<typeof Table>[0], "kind" | "name">} props
+ */
+function related(name, kind, props) {
+  return section(
+    null,
+    h2(null, name),
+    h(Table, { kind: { ...kind, verbs: [], subresources: [] }, name, ...props }),
+  );
+}
+
 /** @param {Subject} subject */
 export function SummaryTab(subject) {
   const { kind, target, object, may } = subject;
-  const { namespace, uid } = object.metadata;
-  const [isPod, isNode] = ["Pod", "Node"].map((name) => !kind.group && kind.kind === name);
-  const pods = !isPod && may("list", "", "pods") && podsOf(kind, object);
+  const { namespace, name, uid } = object.metadata;
+  const [isPod, isNode, isCronJob] = ["/Pod", "/Node", "batch/CronJob"].map(
+    (each) => each === `${kind.group}/${kind.kind}`,
+  );
+  const pods = may("list", "", "pods") && podsOf(kind, object);
+  const withUsage = may("list", "metrics.k8s.io", "pods");
+  const used = useUsage(
+    namespace,
+    Boolean(isPod && withUsage) && { fieldSelector: `metadata.name=${name}` },
+  )?.get(keyOf(object.metadata));
+  const jobs = { namespace, query: { nameContains: name }, owner: uid, empty: "It has none." };
   const events = { fieldSelector: `involvedObject.uid=${uid}` };
   return div(
     { class: "stack" },
     h(Why, subject),
     (isNode || kind.group === "apps" || kind.group === "batch") && h(OwnCard, { target }),
-    h(Facts, subject),
+    h(Facts, { ...subject, used }),
     isPod && containers(object),
-    pods &&
-      section(
-        null,
-        h2(null, "Pods"),
-        h(Table, {
-          kind: { ...PODS, ...DISCOVERED, kind: "Pod" },
-          namespace,
-          query: pods,
-          name: "Pods",
-          empty: "It has none.",
-        }),
-      ),
+    !isPod &&
+      pods &&
+      related("Pods", { ...PODS, kind: "Pod" }, { namespace, query: pods, withUsage, empty: "It has none." }),
+    isCronJob &&
+      may("list", "batch", "jobs") &&
+      related("Jobs", { ...kind, kind: "Job", plural: "jobs" }, jobs),
     conditions(object),
     may("list", "", "events") &&
       uid &&
-      section(
-        null,
-        h2(null, "Events"),
-        group(
-          h(Table, {
-            kind: { ...EVENTS, ...DISCOVERED, kind: "Event" },
-            namespace: namespace ?? "default",
-            query: events,
-            name: "Events",
-            empty: "It has had none in the last hour.",
-          }),
-        ),
+      related(
+        "Events",
+        { ...EVENTS, kind: "Event" },
+        { namespace: namespace ?? "default", query: events, empty: "It has had none in the last hour." },
       ),
   );
 }
