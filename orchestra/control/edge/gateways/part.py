@@ -12,6 +12,7 @@ from orchestra.base.log import get_logger
 from orchestra.control.controllers.contract import Key, key_of
 from orchestra.control.controllers.runner import Controller
 from orchestra.control.edge.edge import Edge
+from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.facts import (
     GATEWAY,
     GRANT,
@@ -29,18 +30,12 @@ from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.writing import OWN_CLASS, StatusReconciler, own_class, service_name
 from orchestra.control.edge.services import is_ours
 from orchestra.control.edge.tls_secrets import Checked
-from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject, Kind
-from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.outlines import compact
-from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.store.informer import Informer
 
 log = get_logger("gateways")
 
 _WORKERS: Final = 4
-# The definitions come and change together.
-_SETTLE_SECONDS: Final = 0.1
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
@@ -48,36 +43,9 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 
     The table keeps its routes meanwhile.
     """
-    objects, redefined = edge.context.objects, asyncio.Event()
-
-    def kind_changed(kind: Kind) -> None:
-        if kind.group == GROUP and kind.kind in KINDS:
-            redefined.set()
-
-    unfollow = objects.kinds.follow(kind_changed)
-    try:
-        while True:
-            redefined.clear()
-            kinds = filter(None, (objects.kinds.in_group(GROUP, name) for name in KINDS))
-            caches = {kind.kind: Informer(objects, kind, outline=_outline) for kind in kinds}
-            async with Supervisor("gateways", rng=objects.rng) as tasks:
-                for name, cache in caches.items():
-                    tasks.start(f"informer/{name}", cache.run)
-                tasks.start("planner", partial(_serve, edge, caches, caught_up))
-                await redefined.wait()
-                await asyncio.sleep(_SETTLE_SECONDS)
-    finally:
-        unfollow()
-
-
-def _outline(obj: ApiObject) -> ApiObject:
-    outline = copy_of(obj)
-    outline.metadata.annotations.pop(LAST_APPLIED, None)
-    return compact(outline)
-
-
-async def _serve(edge: Edge, caches: Mapping[str, Informer], caught_up: Callable[[], None]) -> None:
-    await _Planning(edge, caches).run(caught_up)
+    await run_with_caches(
+        edge.context.objects, KINDS, "planner", lambda caches: _Planning(edge, caches).run(caught_up)
+    )
 
 
 class _Planning:
