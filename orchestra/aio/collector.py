@@ -75,9 +75,9 @@ class Collector:
     def step(self) -> None:
         """Collects young objects, freezes old ones if they are many, and sometimes looks for a leak."""
         gc.collect(1)
-        if len(gc.get_objects(2)) > _OLD_MAX:
+        if _count_old() > _OLD_MAX:
             gc.collect(2)
-            if len(gc.get_objects(2)) > _OLD_MAX // 2:
+            if _count_old() > _OLD_MAX // 2:
                 gc.freeze()
         self._collections += 1
         if self._collections % _MEASURE_EVERY == 0:
@@ -107,7 +107,16 @@ class Collector:
         return expected * (_LARGE_GROWTH if expected > _LARGE_BLOCKS else _GROWTH)
 
 
+def _count_old() -> int:
+    """Counts the objects of the oldest generation within one instruction, so no other thread runs meanwhile.
+
+    The list of them refers to any tuple that a thread is still building, and that thread would then fail with
+    a SystemError when it resizes the tuple.
+    """
+    return next(map(len, map(gc.get_objects, (2,))))
+
+
 def _freeze_burst(phase: str, info: dict[str, Any]) -> None:
     """Freezes what a burst of work has built between two firings of the timer."""
-    if phase == "stop" and info["generation"] == 1 and len(gc.get_objects(2)) > 2 * _OLD_MAX:
+    if phase == "stop" and info["generation"] == 1 and _count_old() > 2 * _OLD_MAX:
         gc.freeze()

@@ -56,3 +56,34 @@ asyncio.run(main())
 
 def test_pauses_do_not_grow_with_the_heap_and_old_cycles_are_freed() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True)
+
+
+# Another thread may run between any two instructions. If the collector then refers to a tuple that this thread
+# is still building, `tuple(generator)` fails there with a SystemError.
+HOLDING = """
+import asyncio, gc, sys
+from orchestra.aio.collector import Collector
+
+async def main():
+    with Collector() as collector:
+        old, counts = [], set()
+        gc.collect()
+
+        def trace(frame, event, argument):
+            frame.f_trace_opcodes = True
+            counts.add(sys.getrefcount(old))
+            return trace
+
+        sys._getframe().f_trace_opcodes = True
+        sys.settrace(trace)
+        collector.step()
+        sys.settrace(None)
+        assert len(counts) == 1, counts
+
+asyncio.run(main())
+"""
+
+
+def test_no_other_thread_can_find_its_objects_held_by_the_collector():
+    ended = subprocess.run([sys.executable, "-c", HOLDING], capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
