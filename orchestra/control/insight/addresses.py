@@ -1,14 +1,30 @@
 """Finds the addresses at which an application answers. Pure."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port
 from orchestra.objects.network.exposing import addresses_of, guessed_scheme, port_of, routes_of
 from orchestra.pb import core, networking
 
 ADDRESSES_MAX: Final = 6
+
+# Returns the URLs at which Gateways lead to some Services of a namespace.
+UrlsOf = Callable[[str, Collection[str]], Iterable[str]]
+
+
+class Addresses(NamedTuple):
+    """The addresses of an application. Those of Gateways stand apart, because they need other rights."""
+
+    # Its URLs, and then its addresses inside the cluster.
+    built_in: list[str]
+    of_gateways: list[str]
+
+
+def no_urls(namespace: str, services: Collection[str]) -> Iterable[str]:
+    """The UrlsOf of a cluster whose Gateways are not known."""
+    return ()
 
 
 def selects(service: core.Service, labels: Mapping[str, str]) -> bool:
@@ -18,11 +34,21 @@ def selects(service: core.Service, labels: Mapping[str, str]) -> bool:
 
 
 def addresses_for(
-    labels: Mapping[str, str], services: Sequence[core.Service], ingresses: Sequence[networking.Ingress]
-) -> list[str]:
-    """Returns the URLs of the pods with these labels, and then their addresses inside the cluster."""
+    labels: Mapping[str, str],
+    services: Sequence[core.Service],
+    ingresses: Sequence[networking.Ingress],
+    gateway_urls: UrlsOf,
+) -> Addresses:
+    """Returns the addresses of the pods with these labels. The objects are those of their namespace."""
     own = [each for each in services if selects(each, labels)]
-    found = (*_urls({each.metadata.name for each in own}, ingresses), *_of_services(own))
+    names = {each.metadata.name for each in own}
+    return Addresses(
+        _first((*_urls(names, ingresses), *_of_services(own))),
+        _first(gateway_urls(own[0].metadata.namespace, names)) if own else [],
+    )
+
+
+def _first(found: Iterable[str]) -> list[str]:
     return list(islice(dict.fromkeys(found), ADDRESSES_MAX))
 
 

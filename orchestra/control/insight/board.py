@@ -7,8 +7,9 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra.aio.loading import load
+from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.turns import aside_if
-from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
@@ -23,6 +24,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, storage
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.objects import ObjectStore
 
 LOADS_SECONDS: Final = 5.0
 # What no cache tells of, such as a master that has stopped, is looked at this often.
@@ -72,11 +74,12 @@ def _examined(nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVo
 class Board:
     """One for each term of a leader. Give `run` to a supervisor."""
 
-    def __init__(self, hub: AgentHub, masters: Masters, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self, hub: AgentHub, masters: Masters, objects: ObjectStore) -> None:
+        self._objects = objects
+        self._clock = objects.clock
         self._hub = hub
         self._masters = masters
-        self.census = Census(hub.informers, clock)
+        self.census = Census(hub.informers, self._clock)
         self.machines = Machines()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
@@ -120,15 +123,24 @@ class Board:
         try:
             while True:
                 await self._is_wanted.wait()
-                with contextlib.ExitStack() as stack:
-                    await self.census.follow(stack)
-                    await self._publish_changes()
+                async with Supervisor("overview", rng=self._objects.rng) as tasks:
+                    with contextlib.ExitStack() as stack:
+                        await self._follow_gateways(tasks)
+                        await self.census.follow(stack)
+                        await self._publish_changes()
                 self._is_wanted.clear()
                 self._forget()
         finally:
             self._has_ended = True
             self._forget()
             self._publish(is_running=False)
+
+    async def _follow_gateways(self, tasks: Supervisor) -> None:
+        module = await load("orchestra.control.insight.gateway_routes")
+        routes = module.GatewayRoutes(self._objects, self.census.outdate_addresses)
+        self.census.gateway_urls = routes.urls
+        tasks.start("gateways", routes.run)
+        await routes.synced.wait()
 
     def _forget(self) -> None:
         self.census.clear()

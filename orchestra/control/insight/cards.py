@@ -85,8 +85,10 @@ def fill_application(census: Census, name: Name, group: Group, card: pb.Card) ->
         services, ingresses = (
             census.informers.of(kind).list(name.namespace) for kind in (kinds.SERVICE, kinds.INGRESS)
         )
-        group.addresses = addresses_for(_pod_labels(census, obj, group), services, ingresses)
-    card.addresses.extend(group.addresses)
+        labels = _pod_labels(census, obj, group)
+        group.addresses = addresses_for(labels, services, ingresses, census.gateway_urls)
+    card.addresses.extend(group.addresses.built_in)
+    card.gateway_urls.extend(group.addresses.of_gateways)
 
 
 def _pod_labels(census: Census, workload: ApiObject | None, group: Group) -> Mapping[str, str]:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeVar
 from orchestra.aio.slices import give_way
 from orchestra.base.clock import Clock
 from orchestra.control.insight import states
+from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls
 from orchestra.control.insight.refs import WORKLOADS, Name, application_of_pod, maker_of
 from orchestra.control.insight.states import Verdict
 from orchestra.objects import kinds
@@ -54,7 +55,7 @@ class Group:
         self.verdict: Verdict | None = None
         # Both are made when somebody looks, and dropped at a change.
         self.card: pb.Card | None = None
-        self.addresses: list[str] | None = None
+        self.addresses: Addresses | None = None
 
 
 # A group's place in its list: whether it is not BAD, whether it is the cluster's own, and its name.
@@ -148,7 +149,9 @@ class Census:
         self._rows: dict[Key, PodRow] = {}
         # The pods whose verdicts change with time. An entry may be outdated.
         self._due: list[tuple[int, Key]] = []
+        # The namespaces whose addresses are outdated. The entry "" stands for all.
         self._routed: set[str] = set()
+        self.gateway_urls: UrlsOf = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
         """Counts what the caches hold, and follows them until `stack` closes."""
@@ -167,7 +170,7 @@ class Census:
 
     def clear(self) -> None:
         """Frees the memory. It would stay, because the census and its lists refer to each other."""
-        self._rows, self._due = {}, []
+        self._rows, self._due, self.gateway_urls = {}, [], no_urls
         for groups in self._lists:
             groups.by_name, groups.order = {}, []
 
@@ -188,7 +191,7 @@ class Census:
                 self._pod_changed(pod, pod, pod)
         routed, self._routed = self._routed, set()
         for name, group in self.applications.by_name.items() if routed else ():
-            if group.addresses is not None and name.namespace in routed:
+            if group.addresses is not None and not routed.isdisjoint(("", name.namespace)):
                 group.addresses = group.card = None
         for groups in self._lists:
             await groups.judge()
@@ -254,7 +257,12 @@ class Census:
         self.machines_version += 1
 
     def _route_changed(self, obj: ApiObject, old: object, new: object) -> None:
-        self._routed.add(obj.metadata.namespace)
+        self.outdate_addresses(obj.metadata.namespace)
+
+    def outdate_addresses(self, namespace: str) -> None:
+        """Has the addresses of a namespace's applications found again, or with "" those of all."""
+        self._routed.add(namespace)
+        self.changed.set()
 
     def _judge_node(self, name: Name, group: Group) -> Verdict | None:
         node = self.find(kinds.NODE, "", name.name)

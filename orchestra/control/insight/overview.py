@@ -17,7 +17,9 @@ from orchestra.control.why.words import as_sentence
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import Kind
+from orchestra.objects.network.gateways import GROUP as GATEWAYS
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.auth.model import Attributes
 
 WINDOW_MAX: Final = 200
 PROBLEMS_MAX: Final = 20
@@ -42,15 +44,12 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
     rights, namespace = Rights(is_stream=True), request.application.namespace or request.namespace
     listed = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
-    viewer = _Viewer(
-        board,
-        request,
-        namespace,
-        listed,
-        await rights.lists(kinds.POD),
-        await rights.has(MEMBERS),
-        rights.hidden,
-    )
+    sees_all_pods, sees_masters = await rights.lists(kinds.POD), await rights.has(MEMBERS)
+    # Most clusters have no Gateways, so the summary does not name them among what is hidden.
+    hidden = rights.hidden
+    routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
+    sees_gateways = all([await rights.has(each) for each in routing])
+    viewer = _Viewer(board, request, namespace, listed, sees_all_pods, sees_masters, sees_gateways, hidden)
     async with aclosing(board.states()) as states:
         async for _ in states:
             began = time.thread_time()
@@ -111,6 +110,7 @@ class _Viewer:
         listed: set[Kind],
         sees_all_pods: bool,
         sees_masters: bool,
+        sees_gateways: bool,
         hidden: list[str],
     ) -> None:
         self._board = board
@@ -134,6 +134,7 @@ class _Viewer:
 
         pods = ("pods", "pod_count", "requested") * (not sees_all_pods)
         addresses = ("addresses",) * (not listed.issuperset((kinds.SERVICE, kinds.INGRESS)))
+        addresses += ("gateway_urls",) * (not sees_gateways or kinds.SERVICE not in listed)
         copies = ("node", "copies") * (kinds.PERSISTENT_VOLUME not in listed)
         self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, pods)
         self._applications = _Section(request.applications, is_application, cards.fill_application, addresses)

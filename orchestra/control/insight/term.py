@@ -35,7 +35,7 @@ class Term:
         self._hub = hub
         self._history = history
         self._usage = usage
-        self.board = Board(hub, masters, objects.clock)
+        self.board = Board(hub, masters, objects)
         self.marker = Marker(history, objects, hub.informers, masters.own_name)
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
 

@@ -2,12 +2,17 @@
 
 import json
 import re
+import shlex
 
+import pytest
 from playwright.async_api import expect
 
 from orchestra.objects.kinds import NODE
+from orchestra.objects.network.gateways import GROUP
 from scripts.benchmarks.scale.agents import simulated_agents
+from scripts.programs import how_to_get
 from tests.integration.dashboard.visits import MARKS, button, card, go, service, site_of, verdict, workload
+from tests.integration.edge.test_gateway_controller import DEFINITIONS, definition, manifest
 from tests.waiting import until
 
 pytestmark = MARKS
@@ -122,6 +127,67 @@ async def test_a_page_has_what_its_pods_use_and_a_cron_job_its_own_jobs(site):
             await site.run(f"create job {name}-now --from=cronjob/{name} -n {namespace}")
         await go(page, f"object/batch/CronJob/{namespace}/mail")
         await expect(page.get_by_role("group", name="Jobs").get_by_role("link")).to_have_text(["mail-now"])
+
+
+@pytest.mark.skipif(not DEFINITIONS.exists(), reason=how_to_get("gateway-api"))
+async def test_an_application_has_the_urls_of_its_accepted_routes_for_those_who_may_see_them(site):
+    def route(name, service, **spec):
+        rules = [
+            {"matches": [{"path": {"value": f"/{name}"}}], "backendRefs": [{"name": service, "port": 80}]}
+        ]
+        return manifest(
+            "HTTPRoute", name, json.dumps({"parentRefs": [{"name": "g"}], "rules": rules, **spec})
+        )
+
+    async def report(kind, name, status):
+        path = f"{kind}.{GROUP}/{name} -n {namespace} --subresource=status --type=merge"
+        await site.run(f"patch {path} -p {shlex.quote(json.dumps({'status': status}))}")
+
+    async def accept(name, status="True", **parent):
+        condition = {"type": "Accepted", "status": status, "reason": "Accepted", "message": ""}
+        conditions = [{**condition, "lastTransitionTime": "2026-01-01T00:00:00Z"}]
+        said = {
+            "parentRef": {"name": "g", **parent},
+            "controllerName": "example.com/other",
+            "conditions": conditions,
+        }
+        await report("httproutes", name, {"parents": [said]})
+
+    listeners = """[
+        {name: plain, port: 8080, protocol: HTTP},
+        {name: safe, port: 443, protocol: HTTPS, hostname: "*.example.com", tls: {certificateRefs: [{name: c}]}},
+        {name: raw, port: 9, protocol: TCP}]"""
+    async with (
+        site.namespace(workload("web"), service("web", "web")) as namespace,
+        site.visit(f"object/apps/Deployment/{namespace}/web") as page,
+    ):
+        urls = page.locator(".addresses a")
+        await expect(page.locator(".addresses")).to_be_visible()
+        for plural in ("gateways", "httproutes"):
+            await site.client.create(definition(plural))
+            await site.run(f"wait --for=condition=Established crd/{plural}.{GROUP}")
+        await site.apply(
+            namespace,
+            manifest("Gateway", "g", f"{{gatewayClassName: other, listeners: {listeners}}}"),
+            route("any", "web"),
+            route("foreign", "other"),
+            route("named", "web", hostnames=["shop.example.com", "shop.example.org"]),
+            route("refused", "web"),
+        )
+        await accept("any")
+        await accept("foreign")
+        await accept("named", sectionName="safe")
+        await accept("refused", "False")
+        await report("gateways", "g", {"addresses": [{"value": "2001:db8::1"}]})
+        await expect(urls).to_have_text(["http://[2001:db8::1]:8080/any", "https://shop.example.com/named"])
+
+        async with site.user("view", namespace) as viewer, site.visit("", namespace, client=viewer) as theirs:
+            await expect(card(theirs, "web").locator(".addresses li")).to_have_text([f"web.{namespace}:80"])
+
+        await site.run(f"delete httproutes.{GROUP}/any -n {namespace}")
+        await expect(urls).to_have_text(["https://shop.example.com/named"])
+        await site.run(f"delete crd gateways.{GROUP} httproutes.{GROUP}")
+        await expect(urls).to_have_count(0)
 
 
 async def test_a_custom_kind_has_a_table_and_a_page(site):

@@ -42,7 +42,7 @@ class Seen:
 
 @asynccontextmanager
 async def board_of(hub, objects):
-    board = Board(hub, Masters("m1"), objects.clock)
+    board = Board(hub, Masters("m1"), objects)
     task = asyncio.create_task(board.run())
     yield board
     task.cancel()

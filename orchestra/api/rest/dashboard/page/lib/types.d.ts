@@ -34,6 +34,7 @@ interface Card {
   pods?: PodDot[];
   podCount?: number;
   addresses?: string[];
+  gatewayUrls?: string[];
   allocatable?: Amounts;
   requested?: Amounts;
   size?: string;

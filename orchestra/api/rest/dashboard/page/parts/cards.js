@@ -105,7 +105,8 @@ function address(text) {
 
 /** @param {{ card: Card, isBare?: boolean }} props */
 export function ApplicationCard({ card, isBare }) {
-  const { ref, addresses = [] } = card;
+  const { ref } = card;
+  const addresses = [...(card.gatewayUrls ?? []), ...(card.addresses ?? [])];
   return useMemo(
     () =>
       article(

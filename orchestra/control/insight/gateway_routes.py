@@ -1,0 +1,133 @@
+"""GatewayRoutes: the URLs at which HTTPRoutes lead to Services, for any controller of the Gateway API."""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from orchestra.control.edge.gateways.caches import run_with_caches
+from orchestra.control.edge.gateways.plans.hostnames import intersection
+from orchestra.objects.codec.content import content_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.network.exposing import Route
+from orchestra.store.informer import Informer, Key
+from orchestra.store.objects import ObjectStore
+
+_GATEWAY: Final = "Gateway"
+_ROUTE: Final = "HTTPRoute"
+
+Json = Mapping[str, Any]
+
+
+class _Listener(NamedTuple):
+    name: str
+    hostname: str
+    port: int
+    has_tls: bool
+    # The first address of its Gateway, as a URL has it.
+    address: str
+
+
+class _Parent(NamedTuple):
+    gateway: Key
+    # "" and 0 stand for all listeners.
+    section: str
+    port: int
+
+
+class _Routed(NamedTuple):
+    parents: list[_Parent]
+    hostnames: list[str]
+    # The first path that leads to each Service of the route's namespace.
+    paths: dict[str, str]
+
+
+def _listeners(gateway: Json) -> list[_Listener]:
+    """Returns the listeners that a browser can use, those with TLS first. That takes an address."""
+    found = []
+    for address in (str(each["value"]) for each in gateway.get("status", {}).get("addresses", ())[:1]):
+        for each in gateway["spec"]["listeners"]:
+            if each["protocol"] in ("HTTP", "HTTPS"):
+                named = str(each["name"]), str(each.get("hostname", "")), int(each["port"])
+                host = f"[{address}]" if ":" in address else address
+                found.append(_Listener(*named, each["protocol"] == "HTTPS", host))
+    return sorted(found, key=lambda listener: not listener.has_tls)
+
+
+def _routed(namespace: str, route: Json) -> _Routed:
+    parents, paths = [], dict[str, str]()
+    for status in route.get("status", {}).get("parents", ()):
+        ref, conditions = status["parentRef"], status.get("conditions", ())
+        is_accepted = any((each["type"], each["status"]) == ("Accepted", "True") for each in conditions)
+        if is_accepted and ref.get("kind", _GATEWAY) == _GATEWAY:
+            gateway = str(ref.get("namespace") or namespace), str(ref["name"])
+            parents.append(_Parent(gateway, str(ref.get("sectionName", "")), int(ref.get("port", 0))))
+    for rule in route["spec"].get("rules", ()):
+        for path in [match.get("path", {}) for match in rule.get("matches", ())] or [{}]:
+            for backend in rule.get("backendRefs", ()) if path.get("type") != "RegularExpression" else ():
+                if (backend.get("kind", "Service"), backend.get("namespace", namespace)) == (
+                    "Service",
+                    namespace,
+                ):
+                    paths.setdefault(str(backend["name"]), str(path.get("value", "/")))
+    return _Routed(parents, [str(each) for each in route["spec"].get("hostnames") or ("",)], paths)
+
+
+class GatewayRoutes:
+    """`changed` gets the namespace whose URLs may have changed, or "" for all."""
+
+    def __init__(self, objects: ObjectStore, changed: Callable[[str], None]) -> None:
+        self._objects = objects
+        self._changed = changed
+        self.synced = asyncio.Event()
+        self._gateways: dict[Key, list[_Listener]] = {}
+        self._routes: dict[str, dict[str, _Routed]] = {}
+
+    async def run(self) -> None:
+        """Follows the objects until it is cancelled."""
+        await run_with_caches(self._objects, (_GATEWAY, _ROUTE), "routes", self._follow)
+
+    async def _follow(self, caches: Mapping[str, Informer]) -> None:
+        for cache in caches.values():
+            await cache.synced.wait()
+        self._gateways, self._routes = {}, {}
+        self._changed("")
+        for kind, cache in caches.items():
+            await cache.subscribe_in_slices(
+                self._gateway_changed if kind == _GATEWAY else self._route_changed
+            )
+        self.synced.set()
+        await asyncio.Event().wait()
+
+    def _gateway_changed(self, old: ApiObject, new: ApiObject) -> None:
+        its = (old if new is None else new).metadata
+        before = self._gateways.pop((its.namespace, its.name), None)
+        if new is not None:
+            self._gateways[its.namespace, its.name] = _listeners(content_of(new))
+        if before != self._gateways.get((its.namespace, its.name)):
+            self._changed("")
+
+    def _route_changed(self, old: ApiObject, new: ApiObject) -> None:
+        its = (old if new is None else new).metadata
+        self._changed(its.namespace)
+        routes = self._routes.setdefault(its.namespace, {})
+        routes.pop(its.name, None)
+        if new is not None:
+            routes[its.name] = _routed(its.namespace, content_of(new))
+        elif not routes:
+            del self._routes[its.namespace]
+
+    def urls(self, namespace: str, services: Collection[str]) -> Iterator[str]:
+        """Yields the URLs of some Services, in the order of their routes' names."""
+        routes = self._routes.get(namespace, {})
+        for name in sorted(name for name, route in routes.items() if route.paths.keys() & services):
+            path = min(path for service, path in routes[name].paths.items() if service in services)
+            for listener in self._listeners_of(routes[name]):
+                for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
+                    if host is not None and "*" not in host:
+                        yield Route(host or listener.address, path, "", listener.has_tls).url(listener.port)
+
+    def _listeners_of(self, route: _Routed) -> Iterator[_Listener]:
+        for gateway, section, port in route.parents:
+            for listener in self._gateways.get(gateway, ()):
+                if section in ("", listener.name) and port in (0, listener.port):
+                    yield listener
