@@ -35,6 +35,7 @@ from orchestra.security.access.sessions import Sessions
 from orchestra.security.access.web import WebContext, is_from_browser
 from orchestra.security.auth.flows.classes import FlowClass
 from orchestra.security.auth.model import Attributes, User
+from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.objects.errors import api_error
 
@@ -127,7 +128,8 @@ class RestApi:
         else:
             page = self._routes.page(target.path)
             is_stream = page is not None and page.is_stream
-            rights = any_user if page is not None and page.checks_rights else rights
+            if page is not None and page.checks_rights and target.verb == "get":
+                rights = any_user
             handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
             if page is not None and page.is_public:
                 if gate is not None:
@@ -249,8 +251,8 @@ async def _check_stranger(gate: Gate, request: Request, token: str) -> None:
         gate.refused(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
     if is_from_browser(request) and not await Sessions(gate.records).is_open(token):
-        if token:
-            raise Unauthorized("the token is not that of a session: run `orchestra dashboard`")
+        if token_id(token):
+            raise Unauthorized("the token is not that of an open session: run `orchestra dashboard`")
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
 
 

@@ -75,7 +75,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
     answered = {
         path.rpartition("/")[2] for (_, path), code in found.items() if code is Code.OK and path not in HEALTH
     }
-    # An empty transaction touches no key.
+    # An empty transaction touches no key. The overview and the history leave out all that it may not list.
     assert answered == {
         "WhoAmI",
         "CanI",
@@ -86,14 +86,23 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         "HomeRoot",
         "ServerReflectionInfo",
         "Txn",
+        "CreateSession",
+        "EndSession",
+        "Overview",
+        "History",
     }
     unread = {
         path.rpartition("/")[0]
         for (_, path), code in found.items()
         if code not in (Code.OK, Code.PERMISSION_DENIED)
     }
-    # These need a request that names something: test_rights.py sends those.
-    assert unread == {"/orchestra.api.v1.Objects", "/orchestra.streams.v1.Streams", "/etcdserverpb.Auth"}
+    # These need a request that names something: test_rights.py and test_browser_sessions.py send those.
+    assert unread == {
+        "/orchestra.api.v1.Objects",
+        "/orchestra.insight.v1.Insight",
+        "/orchestra.streams.v1.Streams",
+        "/etcdserverpb.Auth",
+    }
 
 
 async def test_a_join_token_only_joins(master):

@@ -263,7 +263,8 @@ async def test_an_open_cluster_lets_in_only_a_browser_with_a_session_and_closing
             await expect(verdict(page)).to_contain_text("The cluster has no node")
             asking = "(token) => fetch('api', {headers: token ? {authorization: `Bearer ${token}`} : {}}).then((answer) => answer.status)"
             token = await page.evaluate(TOKEN)
-            assert [await page.evaluate(asking, each) for each in ("", "made.up", token)] == [403, 401, 200]
+            shown = "", "made.up", token[:9] + "a" * 32, token
+            assert [await page.evaluate(asking, each) for each in shown] == [403, 403, 401, 200]
         async with site.visit() as page:
             token = await page.evaluate(TOKEN)
             await site.run("cluster secure")

@@ -41,6 +41,10 @@ def until(look: Any, holds: Any = bool) -> Any:
     return until_blocking(look, holds, retry_on=(subprocess.CalledProcessError, OSError, LookupError))
 
 
+def urls_of_applications(said):
+    return [url for url in re.findall(r"http://\S+", said) if "/dashboard/#" not in url]
+
+
 def fetch(url: str) -> str:
     """Looks for a name under localhost on this machine, as browsers do."""
     request = urllib.request.Request(
@@ -203,7 +207,7 @@ def local_port() -> Iterator[int]:
 
 def test_nginx_answers_where_up_says_and_at_its_host_port(laptop: Laptop) -> None:
     assert "images" not in laptop.said
-    urls = re.findall(r"http://\S+", laptop.said)
+    urls = urls_of_applications(laptop.said)
     urls.remove(OWN_URL)
     assert fetch(OWN_URL) == "own\n"
     assert "http://web.localhost:8080" in urls
@@ -350,7 +354,7 @@ def test_pods_outlive_agents_and_the_processes_of_their_network(laptop: Laptop, 
         for pid in victims:
             os.kill(pid, signal.SIGKILL)
         until(lambda: laptop.sh("other", script), lambda said: said == f"{WELCOME}laptop")
-    for url in re.findall(r"http://\S+", laptop.said):
+    for url in urls_of_applications(laptop.said):
         assert until(lambda url=url: fetch(url)) == ("own\n" if url == OWN_URL else WELCOME)
     after = laptop.pods()
     assert before == {name: after[name]["containerStatuses"][0]["containerID"] for name in before}
