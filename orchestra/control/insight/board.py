@@ -40,6 +40,7 @@ _BURST_SECONDS: Final = 5.0
 _LINGER_SECONDS: Final = 60.0
 # The findings about more machines than this are made in a thread.
 _FEW_MACHINES: Final = 200
+_MACHINES: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +99,7 @@ class Board:
         # It is done once the state has changed. Its result says whether the board still runs.
         self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._is_current = self._has_ended = False
-        self._examined = -1, 0.0
+        self._examined = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
         """Yields when the state is first known, and after each change. Raises: Unavailable at the end."""
@@ -127,6 +128,7 @@ class Board:
                     with contextlib.ExitStack() as stack:
                         await self._follow_gateways(tasks)
                         await self.census.follow(stack)
+                        tasks.start("findings", self._examine_many)
                         await self._publish_changes()
                 self._is_wanted.clear()
                 self._forget()
@@ -144,11 +146,8 @@ class Board:
 
     def _forget(self) -> None:
         self.census.clear()
-        self.census, self._is_current, self._examined = (
-            Census(self._hub.informers, self._clock),
-            False,
-            (-1, 0),
-        )
+        self.census = Census(self._hub.informers, self._clock)
+        self._is_current, self._examined = False, -1
 
     def _publish(self, *, is_running: bool = True) -> None:
         self._next.set_result(is_running)
@@ -157,20 +156,22 @@ class Board:
     async def _publish_changes(self) -> None:
         loop = asyncio.get_running_loop()
         wanted_at, ticked_at, beat_at = loop.time(), -_TICK_SECONDS, -LOADS_SECONDS
+        published: tuple[object, ...] = ()
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
-            before, began = self._beside_the_census, time.thread_time()
+            began = time.thread_time()
             has_changed = await self.census.settle()
             # The first pass is long, and no reason to rest.
             self.spent_seconds += (time.thread_time() - began) * self._is_current
-            await self._examine()
+            if not (self._is_current and self._has_many_machines):
+                await self._examine()
             if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
                 await self._look_at_masters()
             if is_beat := loop.time() >= beat_at + LOADS_SECONDS:
                 beat_at, self.beats, self.used = loop.time(), self.beats + 1, self._used_by_all()
-            if has_changed or is_beat or before != self._beside_the_census:
-                self._is_current, self.summaries = True, {}
+            if has_changed or is_beat or published != self._beside_the_census:
+                self._is_current, self.summaries, published = True, {}, self._beside_the_census
                 self.now = self._clock.wall_ns() / NS_PER_SECOND
                 self._publish()
                 await self._rest()
@@ -190,16 +191,27 @@ class Board:
     def _beside_the_census(self) -> tuple[object, ...]:
         return self.machines, self.masters, self.master_findings, self.backup_time
 
+    @property
+    def _has_many_machines(self) -> bool:
+        return sum(len(self._hub.informers.of(kind)) for kind in _MACHINES) > _FEW_MACHINES
+
     async def _examine(self) -> None:
-        """Renews the findings about machines after a change. That of a large cluster rests in between."""
-        loop, (version, due) = asyncio.get_running_loop(), self._examined
-        if version == self.census.machines_version or loop.time() < due:
-            return
-        version, began = self.census.machines_version, loop.time()
-        nodes, volumes = (self._hub.informers.of(it).list() for it in (kinds.NODE, kinds.PERSISTENT_VOLUME))
-        is_long = len(nodes) + len(volumes) > _FEW_MACHINES
-        self.machines = await aside_if(is_long, lambda: _examined(nodes, volumes), "insight")
-        self._examined = version, loop.time() + (loop.time() - began) * _REST * is_long
+        """Renews the findings about machines, if those have changed."""
+        if self._examined != (version := self.census.machines_version):
+            nodes, volumes = (self._hub.informers.of(kind).list() for kind in _MACHINES)
+            self.machines = await aside_if(
+                self._has_many_machines, lambda: _examined(nodes, volumes), "insight"
+            )
+            self._examined = version
+
+    async def _examine_many(self) -> None:
+        """Examines a large cluster beside the publishing, which it would hold up for a second or more."""
+        loop = asyncio.get_running_loop()
+        while True:
+            began = loop.time()
+            if self._is_current and self._has_many_machines:
+                await self._examine()
+            await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _REST))
 
     async def _look_at_masters(self) -> None:
         members = self._masters.members()

@@ -155,6 +155,22 @@ async def test_a_window_gets_only_its_own_cards_and_a_bad_one_moves_to_the_front
             assert (seen.whole.nodes.total, dict(seen.whole.summary.nodes)) == (10, {"WELL": 9, "BAD": 1})
 
 
+@pytest.mark.parametrize("count", [2, 210])
+async def test_the_doctors_findings_follow_few_machines_and_many(count):
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+        for number in range(count):
+            await objects.create(samples.node(f"n{number}"))
+        async with board_of(hub, objects) as board, following(board) as seen:
+            for is_cordoned in (True, False):
+                node = copy_of(await objects.get(NODE, "", "n1"))
+                node.spec.unschedulable = is_cordoned
+                await objects.update(node)
+                await asyncio.sleep(5)
+                said = [problem.text for problem in seen.whole.summary.problems]
+                assert ("Node n1 is cordoned." in said) == is_cordoned
+
+
 async def test_the_census_is_dropped_when_nobody_looks_and_a_stream_ends_with_the_term():
     async with running() as cluster:
         hub, objects = await cluster.leader(), cluster.objects
