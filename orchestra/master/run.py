@@ -302,7 +302,7 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
         async with asyncio.timeout(WRITABLE_SECONDS):
             await keys.until(lambda: keys.has_keyring or not keys.is_secure)
             await network.settle()
-            await objects.ensure_namespaces()
+            await objects.guarded(()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"
         log.warning("the store is not writable yet", why=why)

@@ -6,6 +6,7 @@ import pytest
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.client import Credentials
+from orchestra.objects.kinds import SERVICE_ACCOUNT
 from orchestra.pb import insight_v1_pb2 as insight
 from orchestra.security.access.sessions import SESSIONS_MAX
 from tests.integration.access.secure_master import secure_master
@@ -29,9 +30,8 @@ async def ask(master, method, path, token):
 async def signed_in(master, client, ttl_seconds=0):
     """Returns a client with the token of a new session."""
     _, answer = await ask(master, "POST", "session", (await client.create_session(ttl_seconds)).code)
-    return master.client(Credentials(await master.owner.authorities(), token=answer["token"])), answer[
-        "token"
-    ]
+    token = answer["token"]
+    return master.client(Credentials(await master.owner.authorities(), token=token)), token
 
 
 async def user(master, name, **options):
@@ -89,6 +89,18 @@ async def test_not_even_the_owner_writes_or_copies_the_history(master):
             await stub.AddMarks(insight.HistoryPart())
         with pytest.raises(CallError, match="only masters"):
             await anext(aiter(stub.CopyHistory(insight.CopyRequest())))
+
+
+async def test_what_a_master_creates_at_its_start_is_nobodys_change(master):
+    await master.good("create namespace shop")
+    stub = master.stub(insight, "Insight", Credentials())
+    await until(lambda: master.owner.list(SERVICE_ACCOUNT, "shop"), lambda page: page.items)
+
+    async def changed():
+        marks = (await stub.History(insight.HistoryRequest())).marks
+        return [each.subject.name for each in marks if each.type == insight.Mark.CHANGE]
+
+    assert await until(changed, lambda names: "shop" in names) == ["shop"]
 
 
 async def test_an_answer_has_only_what_its_caller_may_list(master):
