@@ -17,8 +17,8 @@ from orchestra.cli.why.printing import data_of, text_of
 from orchestra.control.why.admitting import checked_here, is_denied
 from orchestra.control.why.asking import Result, ask
 from orchestra.control.why.reading import Reading
-from orchestra.control.why.subjects import WORKLOADS
 from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
+from orchestra.objects.workloads.makers import WORKLOADS
 
 # The exit code if a pod gets no node. 1 and 2 mean, as for every command, that there is no answer.
 NO_NODE: Final = 3

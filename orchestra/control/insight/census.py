@@ -17,12 +17,13 @@ from orchestra.aio.slices import give_way
 from orchestra.base.clock import Clock
 from orchestra.control.insight import states
 from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls
-from orchestra.control.insight.refs import WORKLOADS, Name, application_of_pod, maker_of
+from orchestra.control.insight.refs import Name, application_of_pod, maker_of
 from orchestra.control.insight.states import Verdict
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

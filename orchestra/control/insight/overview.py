@@ -11,13 +11,14 @@ from orchestra.base.errors import BadRequest
 from orchestra.control.insight import cards
 from orchestra.control.insight.board import Board
 from orchestra.control.insight.census import Groups
-from orchestra.control.insight.refs import WORKLOAD_NAMED, WORKLOADS, Name
+from orchestra.control.insight.refs import WORKLOAD_NAMED, Name
 from orchestra.control.insight.rights import MEMBERS, Rights
 from orchestra.control.why.words import as_sentence
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 

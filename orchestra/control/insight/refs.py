@@ -6,21 +6,13 @@ from typing import Final, NamedTuple
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
 # The static pods of one name on all nodes are one application, of this kind.
 STATIC_PODS: Final = "StaticPods"
-WORKLOADS: Final = (
-    kinds.DEPLOYMENT,
-    kinds.STATEFUL_SET,
-    kinds.DAEMON_SET,
-    kinds.REPLICA_SET,
-    kinds.REPLICATION_CONTROLLER,
-    kinds.JOB,
-    kinds.CRON_JOB,
-)
 WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
 # The workloads that another one makes, each with the kind of that one.
 _MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}

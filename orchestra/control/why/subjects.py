@@ -23,21 +23,13 @@ from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, hash_of
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.objects.workloads.replacements import owner_of
 from orchestra.objects.workloads.revisions import owned_sets
 from orchestra.objects.workloads.stateful_sets import ordinals_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, batch, core, meta
 
-WORKLOADS: Final = (
-    kinds.DEPLOYMENT,
-    kinds.STATEFUL_SET,
-    kinds.DAEMON_SET,
-    kinds.REPLICA_SET,
-    kinds.REPLICATION_CONTROLLER,
-    kinds.JOB,
-    kinds.CRON_JOB,
-)
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
 # Fewer are drafted if they have claims, because each of those costs a pass over all nodes.

@@ -6,10 +6,11 @@ from typing import Final
 from orchestra.aio.slices import give_way
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, Subject, merged, unpack
-from orchestra.control.insight.refs import WORKLOADS, Name
+from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import MEMBERS, Rights
 from orchestra.objects import kinds
 from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 

@@ -10,7 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import states
 from orchestra.control.insight.addresses import selects
 from orchestra.control.insight.history.marking import mark_of
-from orchestra.control.insight.refs import WORKLOADS, Name, application_of_pod
+from orchestra.control.insight.refs import Name, application_of_pod
 from orchestra.control.insight.rights import Rights
 from orchestra.control.insight.why.containers import command, container_steps, sentence
 from orchestra.control.scheduling.advice.words import counted
@@ -24,6 +24,7 @@ from orchestra.objects.network.exposing import addresses_of, routes_of
 from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.objects.workloads.revisions import newest_of, revision_of
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.objects.workloads.sleeping import waking_replicas
