@@ -53,7 +53,7 @@ class _Scene:
 async def _take(page: Page, name: str, sign: str) -> None:
     """Saves a picture once an element of the selector `sign` is there."""
     await expect(page.locator(sign).first).to_be_visible(timeout=120_000)
-    await page.screenshot(path=FOLDER / f"dashboard-{name}.png")
+    await page.screenshot(path=FOLDER / f"dashboard-{name}.png", animations="disabled")
     print(f"pictures: took {name}", flush=True)
 
 
@@ -86,7 +86,7 @@ async def _disturb(scene: _Scene, cluster: LocalCluster) -> None:
     patch = json.dumps({"spec": {"template": {"spec": {"containers": [worker]}}}})
     await scene.type(f"patch deploy/workers -p {shlex.quote(patch)}")
     await asyncio.sleep(45)
-    await _take(await scene.open("object/apps/Deployment/shop/workers", size=(1360, 780)), "why", ".why pre")
+    await _take(await scene.open("object/apps/Deployment/shop/workers", size=(1360, 816)), "why", ".why pre")
     await _take(await scene.open("history", "dark"), "history", ".plots canvas")
     await _take(await scene.open("", "dark", (390, 780)), "phone", ".dots")
 
