@@ -1,18 +1,17 @@
 """Measures the resource usage of pods when a master or a Prometheus scrape asks for it."""
 
 import asyncio
-from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.node.peaks import add_peaks
-from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, Usage
+from orchestra_agent.node.rates import Reading, rates
+from orchestra_agent.runtime.contract import Runtime, RuntimeFailure
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -25,43 +24,6 @@ log = get_logger("agent")
 _ANSWER_S = 5.0
 # Rates over a shorter window are noise; over a longer one they are out of date.
 _WINDOW_S_MIN, _WINDOW_S_MAX = 1.0, 60.0
-
-
-@dataclass(frozen=True, slots=True)
-class Reading:
-    """The total usage of all pods and containers at one time."""
-
-    at_ns: int = 0
-    usage: Mapping[str, Usage] = field(default_factory=dict)
-
-
-def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
-    """Usage between two readings, by pod. New containers count from their start."""
-    elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
-    pods: dict[str, metrics.PodUsage] = {}
-
-    def fill(into: metrics.Usage, name: str, now: Usage) -> None:
-        previous = before.usage.get(name)
-        spent = now.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
-        into.cpu_millis = max(0, spent) * 1000 // elapsed_ms
-        into.memory_bytes = now.memory_bytes
-        into.processes = now.processes
-
-    for name, now in sorted(after.usage.items()):
-        uid, _, rest = name.partition("/")
-        pod = pods.setdefault(uid, metrics.PodUsage(uid=uid, window_ms=elapsed_ms))
-        if rest:
-            fill(pod.containers.add(name=rest.partition("/")[0]).usage, name, now)
-        else:
-            fill(pod.usage, name, now)
-    for uid, pod in pods.items():
-        if uid not in after.usage:
-            # Without control groups a pod is the sum of its containers.
-            for container in pod.containers:
-                pod.usage.cpu_millis += container.usage.cpu_millis
-                pod.usage.memory_bytes += container.usage.memory_bytes
-                pod.usage.processes += container.usage.processes
-    return list(pods.values())
 
 
 class PodMeter:
@@ -116,7 +78,7 @@ class PodMeter:
             elif order.detail == metrics.READINGS:
                 from orchestra_agent.node.readings import Readings
 
-                self._readings = self._readings or Readings(self, pods)
+                self._readings = self._readings or Readings(self.read, pods)
                 report.readings.extend(await self._readings.take())
             elif order.detail != metrics.RATES:
                 from orchestra_agent.node.counters import counters_of

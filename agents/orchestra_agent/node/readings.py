@@ -1,6 +1,7 @@
 """Measures what the node and its pods have used since the masters' history last asked."""
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -8,7 +9,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.node.counters import INTERFACES, interfaces
-from orchestra_agent.node.metering import PodMeter, Reading, rates
+from orchestra_agent.node.rates import Reading, rates
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.cgroupfs import read
@@ -20,8 +21,8 @@ _OWN_DEVICES: Final = "orch"
 class Readings:
     """It keeps the last counters, so that a new leader's first samples have rates too."""
 
-    def __init__(self, meter: PodMeter, pods: PodRegistry) -> None:
-        self._meter = meter
+    def __init__(self, read_totals: Callable[[], Awaitable[Reading]], pods: PodRegistry) -> None:
+        self._read_totals = read_totals
         self._pods = pods
         self._last = Reading()
         # By the pod's uid, or "" for the node: the bytes received and sent, and the restarts.
@@ -30,7 +31,7 @@ class Readings:
 
     async def take(self) -> list[metrics.Reading]:
         """Returns the node's reading and its pods'. The first ones have no rates. Raises: RuntimeFailure."""
-        before, self._last = self._last, await self._meter.read()
+        before, self._last = self._last, await self._read_totals()
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings, traffic, restarts = {"": metrics.Reading()}, {"": _traffic(read(INTERFACES))}, {}

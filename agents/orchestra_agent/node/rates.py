@@ -1,0 +1,45 @@
+"""Turns two readings of the pods' total usage into their rates. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from orchestra.base.units import NS_PER_MS
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra_agent.runtime.contract import Usage
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The total usage of all pods and containers at one time."""
+
+    at_ns: int = 0
+    usage: Mapping[str, Usage] = field(default_factory=dict)
+
+
+def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
+    """Usage between two readings, by pod. New containers count from their start."""
+    elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
+    pods: dict[str, metrics.PodUsage] = {}
+
+    def fill(into: metrics.Usage, name: str, now: Usage) -> None:
+        previous = before.usage.get(name)
+        spent = now.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
+        into.cpu_millis = max(0, spent) * 1000 // elapsed_ms
+        into.memory_bytes = now.memory_bytes
+        into.processes = now.processes
+
+    for name, now in sorted(after.usage.items()):
+        uid, _, rest = name.partition("/")
+        pod = pods.setdefault(uid, metrics.PodUsage(uid=uid, window_ms=elapsed_ms))
+        if rest:
+            fill(pod.containers.add(name=rest.partition("/")[0]).usage, name, now)
+        else:
+            fill(pod.usage, name, now)
+    for uid, pod in pods.items():
+        if uid not in after.usage:
+            # Without control groups a pod is the sum of its containers.
+            for container in pod.containers:
+                pod.usage.cpu_millis += container.usage.cpu_millis
+                pod.usage.memory_bytes += container.usage.memory_bytes
+                pod.usage.processes += container.usage.processes
+    return list(pods.values())
