@@ -2,10 +2,9 @@
 
 import asyncio
 import os
-import shlex
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -16,9 +15,8 @@ from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.config import DEFAULT_NAMESPACE, settle
+from orchestra.cli.config import DEFAULT_NAMESPACE
 from orchestra.cli.daemons import acme_flags, network_flags
-from orchestra.cli.dashboard import sign_in_link
 from orchestra.cli.flags import (
     FILENAME,
     IMAGES,
@@ -31,23 +29,14 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON, registries_file
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.service_addresses import address_lines
-from orchestra.client.contexts import load_config
-from orchestra.client.credentials import DEFAULT_SERVER
-from orchestra.client.waiting.readiness import pod_network_obstacle
+from orchestra.cli.verbs.up_report import print_state
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.names import Names
 from orchestra.hosts.local.own_haproxy import OwnHAProxy
-from orchestra.hosts.local.readiness import serving_nodes, wait_for_nodes
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.running import deploy, keep_running
 from orchestra.hosts.local.shortcomings import find_shortcomings
-from orchestra.objects.kinds import (
-    NODE,
-    POD,
-    SERVICE,
-    ApiObject,
-)
-from orchestra.objects.pods.static_pods import PROXY, RELAY
+from orchestra.objects.kinds import ApiObject
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -232,7 +221,7 @@ async def _bring_up(
         await names.give(await deploy(client, cluster, objects, progress.show, progress.say))
         by_name = await names.lines() if cluster.agents else []
         progress.clear()
-        await _print_state(client, cluster, by_name)
+        await print_state(client, cluster, by_name)
 
 
 async def _serve(session: Session, cluster: LocalCluster, progress: _Progress, haproxy: OwnHAProxy) -> None:
@@ -273,60 +262,6 @@ async def _listeners(client: "Client", cluster: LocalCluster) -> str:
         f"{name} on {address}{' (leads)' * (name == leader)}" for name, address in cluster.servers.items()
     )
     return f"masters listen: {addresses}; {nodes}"
-
-
-async def _print_state(client: "Client", cluster: LocalCluster, by_name: Sequence[str]) -> None:
-    from orchestra.cli.printing.tables import TableOptions, TablePrinter
-    from orchestra.objects.network.dns_service import is_served_by_nodes
-
-    # The cluster's own DNS and proxy are none of the user's applications.
-    services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
-    for kind in (NODE, POD, SERVICE):
-        found = services if kind is SERVICE else (await client.list(kind)).items
-        found = [each for each in found if not _is_of_proxy(each)]
-        if found:
-            options = TableOptions(wide=kind is not NODE, with_namespace=False)
-            print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
-    print()
-    # An ordinary user's pod network is apart from the machine's.
-    has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
-    for service in services:
-        nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
-        for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
-            print(line)
-    first = cluster.server.partition(",")[0]
-    link = sign_in_link(f"http://{first}/dashboard/", (await client.create_session()).code)
-    reach = how_to_reach(cluster.server, cluster.data_dir, os.environ)
-    print("\n".join([*by_name, f"to see it in a browser: {link}", *reach]))
-    # It names the server unless no context or variable can lead elsewhere.
-    flag = f" --server={first}" * (settle().server_named or first != DEFAULT_SERVER)
-    print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
-
-
-def _is_of_proxy(obj: ApiObject) -> bool:
-    return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
-
-
-def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) -> list[str]:
-    """The last lines of `up`: how commands reach the masters at `server`, and where they go otherwise.
-
-    The current context stays, since terminals that work on its cluster would change clusters unnoticed, and
-    again at Ctrl-C.
-    """
-    settings, lines = settle(environment=environment), []
-    # Without its context, a command has neither the credentials nor the namespace of the other cluster.
-    context = load_config(environment).current
-    own_config = shlex.quote(str(data_dir / "config.yaml"))
-    variables = f"ORCHESTRA_SERVER={server}" + f" ORCHESTRA_CONFIG={own_config}" * bool(context)
-    is_elsewhere = settings.server != server and settings.server_named
-    if is_elsewhere:
-        source = "$ORCHESTRA_SERVER" if environment.get("ORCHESTRA_SERVER") else f'the context "{context}"'
-        lines.append(f"warning: commands go to ANOTHER cluster, {settings.server}, because {source} says so")
-    if settings.server != server or settings.namespace != DEFAULT_NAMESPACE:
-        lines.append(f"to reach this cluster in another terminal: export {variables}")
-    # This command is safe to copy by itself.
-    flags = f" --server={server} -n {DEFAULT_NAMESPACE}" * is_elsewhere
-    return [*lines, f"the cluster runs until Ctrl-C; in another terminal: orchestra get pods -w{flags}"]
 
 
 COMMANDS = (

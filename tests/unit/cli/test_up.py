@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.verbs.up import how_to_reach
+from orchestra.cli.verbs.up_report import how_to_reach
 from orchestra.hosts.local.shortcomings import shortcomings
 from orchestra.pb import core
 from orchestra_agent.network.condition import host_network
