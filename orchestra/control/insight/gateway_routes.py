@@ -2,18 +2,16 @@
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from orchestra.control.edge.gateways.caches import run_with_caches
+from orchestra.control.edge.gateways.plans.facts import GATEWAY, HTTP_ROUTE
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.exposing import Route
 from orchestra.store.informer import Informer, Key
 from orchestra.store.objects import ObjectStore
-
-_GATEWAY: Final = "Gateway"
-_ROUTE: Final = "HTTPRoute"
 
 Json = Mapping[str, Any]
 
@@ -58,22 +56,23 @@ def _routed(namespace: str, route: Json) -> _Routed:
     for status in route.get("status", {}).get("parents", ()):
         ref, conditions = status["parentRef"], status.get("conditions", ())
         is_accepted = any((each["type"], each["status"]) == ("Accepted", "True") for each in conditions)
-        if is_accepted and ref.get("kind", _GATEWAY) == _GATEWAY:
+        if is_accepted and ref.get("kind", GATEWAY) == GATEWAY:
             gateway = str(ref.get("namespace") or namespace), str(ref["name"])
             parents.append(_Parent(gateway, str(ref.get("sectionName", "")), int(ref.get("port", 0))))
     for rule in route["spec"].get("rules", ()):
         for path in [match.get("path", {}) for match in rule.get("matches", ())] or [{}]:
             for backend in rule.get("backendRefs", ()) if path.get("type") != "RegularExpression" else ():
-                if (backend.get("kind", "Service"), backend.get("namespace", namespace)) == (
-                    "Service",
-                    namespace,
-                ):
+                is_service = not backend.get("group") and backend.get("kind", "Service") == "Service"
+                if is_service and backend.get("namespace", namespace) == namespace:
                     paths.setdefault(str(backend["name"]), str(path.get("value", "/")))
     return _Routed(parents, [str(each) for each in route["spec"].get("hostnames") or ("",)], paths)
 
 
 class GatewayRoutes:
-    """`changed` gets the namespace whose URLs may have changed, or "" for all."""
+    """An index of Gateways and HTTPRoutes, from which an application's card gets its URLs.
+
+    It calls `changed` with the namespace whose URLs may have changed, or with "" for all.
+    """
 
     def __init__(self, objects: ObjectStore, changed: Callable[[str], None]) -> None:
         self._objects = objects
@@ -84,7 +83,7 @@ class GatewayRoutes:
 
     async def run(self) -> None:
         """Follows the objects until it is cancelled."""
-        await run_with_caches(self._objects, (_GATEWAY, _ROUTE), "routes", self._follow)
+        await run_with_caches(self._objects, (GATEWAY, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
         for cache in caches.values():
@@ -92,9 +91,7 @@ class GatewayRoutes:
         self._gateways, self._routes = {}, {}
         self._changed("")
         for kind, cache in caches.items():
-            await cache.subscribe_in_slices(
-                self._gateway_changed if kind == _GATEWAY else self._route_changed
-            )
+            await cache.subscribe_in_slices(self._gateway_changed if kind == GATEWAY else self._route_changed)
         self.synced.set()
         await asyncio.Event().wait()
 

@@ -131,10 +131,9 @@ async def test_a_page_has_what_its_pods_use_and_a_cron_job_its_own_jobs(site):
 
 @pytest.mark.skipif(not DEFINITIONS.exists(), reason=how_to_get("gateway-api"))
 async def test_an_application_has_the_urls_of_its_accepted_routes_for_those_who_may_see_them(site):
-    def route(name, service, **spec):
-        rules = [
-            {"matches": [{"path": {"value": f"/{name}"}}], "backendRefs": [{"name": service, "port": 80}]}
-        ]
+    def route(name, service, group="", **spec):
+        backend = {"group": group, "name": service, "port": 80}
+        rules = [{"matches": [{"path": {"value": f"/{name}"}}], "backendRefs": [backend]}]
         return manifest(
             "HTTPRoute", name, json.dumps({"parentRefs": [{"name": "g"}], "rules": rules, **spec})
         )
@@ -172,10 +171,12 @@ async def test_an_application_has_the_urls_of_its_accepted_routes_for_those_who_
             route("any", "web"),
             route("foreign", "other"),
             route("named", "web", hostnames=["shop.example.com", "shop.example.org"]),
+            route("namesake", "web", group="serving.knative.dev"),
             route("refused", "web"),
         )
         await accept("any")
         await accept("foreign")
+        await accept("namesake")
         await accept("named", sectionName="safe")
         await accept("refused", "False")
         await report("gateways", "g", {"addresses": [{"value": "2001:db8::1"}]})
