@@ -27,8 +27,8 @@ BUCKETS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 _THRESHOLD_MS: Final = 250
 _BUSY_SECONDS: Final = 0.002
 _IDLE_SECONDS: Final = 0.1
-# After an interval with less work than _LULL_WORK_SECONDS the timer waits longer. On a slow machine the short
-# timer alone takes _BUSY_SHARE, and would keep the loop busy for ever.
+# The timer waits longer after an interval with almost no work. On a slow machine, firing every 2 ms costs so
+# much processor time that the loop would never count as idle.
 _LULL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
 # A loop is idle again once it has used less than this share of a core for so long. A short pause is not

@@ -17,7 +17,7 @@ def listing(kind: Kind, namespace: str = "") -> Attributes:
 class Rights:
     """Asks for each right once, and remembers the resources for which the answer was no.
 
-    A call that `is_stream` ends when its caller loses a right that it has used.
+    With `is_stream`, the master ends the call when the caller loses a right that the call has used.
     """
 
     def __init__(self, *, is_stream: bool = False) -> None:

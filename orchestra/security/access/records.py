@@ -62,7 +62,8 @@ class Records:
         self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential is gone.
         self.on_removal: Callable[[], None] = lambda: None
-        # Called in its place for a browser's session. Any user ends those, and no agent rests on one.
+        # Called instead when a browser's session ends. Any user can cause that, so it must not make the
+        # master check every agent again.
         self.on_session_end: Callable[[], None] = lambda: None
         self._store = GuardedStore(store)
         self._clock = clock
