@@ -53,7 +53,7 @@ async def send(request: Request, disk: Disk, digest: str, size: int, headers: He
     headers.append(("content-length", str(stop - start)))
     if request.method == "HEAD":
         return Reply(status, headers)
-    with await disk.run(disk.path(digest).open, "rb", 0) as file:
+    with await disk.open(digest) as file:
         try:
             await request.begin(status, [*headers, API_VERSION])
             step = CHUNK_BYTES // 4

@@ -1,4 +1,4 @@
-"""The pieces on this master's disk. Every method but `path` blocks: call it through `Disk.run`."""
+"""The pieces on this master's disk. Every plain method but `path` blocks: call it through `Disk.run`."""
 
 import asyncio
 import contextlib
@@ -9,9 +9,9 @@ import shutil
 import threading
 import uuid
 from collections.abc import Callable, Container, Generator, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
 from orchestra.base.errors import Unavailable
 from orchestra.base.room import Room
@@ -104,6 +104,21 @@ class Disk:
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
         """Runs blocking work in one of the registry's threads."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
+
+    async def open(self, digest: str) -> BinaryIO:
+        """Opens a piece in a thread, and closes it again if the caller is cancelled. Raises: OSError."""
+
+        def close(opened: Future[BinaryIO]) -> None:
+            if not opened.cancelled() and opened.exception() is None:
+                opened.result().close()
+
+        path = self.path(digest)
+        opening: Future[BinaryIO] = self._threads.submit(lambda: path.open("rb", 0))
+        try:
+            return await asyncio.wrap_future(opening)
+        except asyncio.CancelledError:
+            opening.add_done_callback(close)
+            raise
 
     def path(self, digest: str) -> Path:
         """Returns the path that a piece has or would have."""
