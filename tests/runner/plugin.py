@@ -14,9 +14,9 @@ import pytest
 
 from scripts.own_network import own_network
 from tests.runner import enclosure, workers
-from tests.runner.workers import Reports
+from tests.runner.cost_report import CostReport
+from tests.runner.workers import Reports, in_first_tier
 
-FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 REPEATS = 3
 # With more failures than this, the code or the machine is at fault, and not luck.
 FLAKY_MAX = 3
@@ -35,20 +35,33 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help=f"run each failed test {REPEATS} more times, alone; if it passes each time, report it as FLAKY",
     )
+    group.addoption("--exhaustive", action="store_true", help="also run the tests that are marked exhaustive")
+    group.addoption("--costs", type=int, metavar="N", help="show the N tests that took the most CPU time")
+    group.addoption(
+        "--save-costs", action="store_true", help="write the cost of each file to tests/costs.txt"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "online: the file fetches packages, so it keeps the machine's network")
     config.addinivalue_line("markers", "long: the file takes half a minute or more, so it starts early")
+    config.addinivalue_line(
+        "markers", "exhaustive: a slow variant of another test; it runs only with --exhaustive"
+    )
     config.pluginmanager.register(_Run(config))
+    config.pluginmanager.register(CostReport(config))
     # A shell starts background jobs with SIGINT ignored. Then nobody could interrupt the run, and the programs
     # that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _in_first_tier(item: pytest.Item) -> bool:
-    return item.nodeid.startswith(FIRST_TIER)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leaves the exhaustive tests to `./scripts/test --all`."""
+    if config.option.exhaustive:
+        return
+    config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("exhaustive")])
+    items[:] = [item for item in items if not item.get_closest_marker("exhaustive")]
 
 
 def _has_failed(reports: Reports) -> bool:
@@ -80,7 +93,7 @@ class _Run:
     def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
         """Runs a selection that has tests of the second tier. Returns None to leave the run to pytest."""
         option = self._config.option
-        if session.testsfailed or option.collectonly or all(map(_in_first_tier, session.items)):
+        if session.testsfailed or option.collectonly or not session.items:
             return None
         if hasattr(self._config, "workerinput"):
             pytest.exit(
@@ -110,7 +123,7 @@ class _Run:
         return True
 
     def _finished(self, item: pytest.Item, reports: Reports) -> None:
-        if _has_failed(reports) and self._config.option.repeat_failures and not _in_first_tier(item):
+        if _has_failed(reports) and self._config.option.repeat_failures and not in_first_tier(item):
             self._suspects[item] = reports
             self._terminal.write_line(f"\n{item.nodeid} has failed; its report comes at the end")
             return

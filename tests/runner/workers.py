@@ -14,9 +14,10 @@ from multiprocessing.connection import Connection, Pipe, wait
 
 import pytest
 
-from tests.runner import enclosure
+from tests.runner import cpu_time, enclosure, recording
 from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
 
+_FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # How long tests may take to clean up after Ctrl-C.
 _TEARDOWN_SECONDS = 30.0
 
@@ -25,11 +26,23 @@ Reports = list[pytest.TestReport]
 Finished = Callable[[pytest.Item, Reports], None]
 
 
+def file_of(item: pytest.Item) -> str:
+    """Returns the path of a test's file within the checkout."""
+    return item.nodeid.partition("::")[0]
+
+
+def in_first_tier(item: pytest.Item) -> bool:
+    return item.nodeid.startswith(_FIRST_TIER)
+
+
 class _Sender:
     """A plugin of the worker's process, which sends the reports of each test to the parent."""
 
-    def __init__(self, config: pytest.Config, pipe: Connection) -> None:
+    def __init__(self, config: pytest.Config, pipe: Connection, cpu_seconds: Callable[[], float]) -> None:
         self._config, self._pipe = config, pipe
+        self._cpu_seconds = cpu_seconds
+        # The CPU time that earlier tests account for.
+        self._reported_seconds = 0.0
         self._reports: list[dict] = []
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -38,14 +51,19 @@ class _Sender:
         )
 
     def pytest_runtest_logfinish(self) -> None:
+        # A reading may miss a process that ends meanwhile, and then the next one has it.
+        total_seconds = max(self._cpu_seconds(), self._reported_seconds)
+        self._reports[-1]["cpu_seconds"] = total_seconds - self._reported_seconds
+        self._reported_seconds = total_seconds
         self._pipe.send(self._reports)
         self._reports = []
 
 
-def _work(items: list[pytest.Item], pipe: Connection) -> None:
+def _work(items: list[pytest.Item], pipe: Connection, namespaces: bool) -> None:
     """Runs tests in the worker's process. The parent prints their results."""
     config, session = items[0].config, items[0].session
     plugins = config.pluginmanager
+    recording.begin(config.rootpath, file_of(items[0]))
     # The files that capture output are shared with the parent and with other workers until they are made again.
     capture = plugins.get_plugin("capturemanager")
     capture.stop_global_capturing()
@@ -56,7 +74,9 @@ def _work(items: list[pytest.Item], pipe: Connection) -> None:
         silent = pytest.TerminalReporter(config, nowhere)
         silent.pytest_sessionstart(session)
         plugins.register(silent, "terminalreporter")
-        plugins.register(_Sender(config, pipe))
+        plugins.register(
+            _Sender(config, pipe, cpu_time.of_namespace if namespaces else cpu_time.of_own_children)
+        )
         try:
             for item, following in zip(items, [*items[1:], None], strict=True):
                 item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
@@ -72,9 +92,9 @@ class _Worker:
         self.unfinished, self.turn = deque(items), turn
         self.pipe, far_end = Pipe(duplex=False)
         online = items[0].get_closest_marker("online") is not None
+        namespaces = not online and not in_first_tier(items[0]) and enclosure.has_namespaces()
         with far_end:
-            namespaces = not online and enclosure.has_namespaces()
-            self.pid = enclosure.start(lambda: _work(items, far_end), namespaces=namespaces)
+            self.pid = enclosure.start(lambda: _work(items, far_end, namespaces), namespaces=namespaces)
 
     def receive(self) -> tuple[pytest.Item, Reports] | None:
         """Reads the reports of the next test. Returns None if the process has ended instead."""

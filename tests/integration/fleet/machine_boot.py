@@ -65,6 +65,10 @@ def main(folder: str, *groups: str) -> None:
     if not os.path.exists(f"root{checkout}/tests"):
         os.makedirs(f"root{checkout}", exist_ok=True)
         bind(checkout, f"root{checkout}", MS_RDONLY)
+    # During `./scripts/test --record`, the product writes its coverage here. The overlay would keep it to itself.
+    hits = f"{checkout}/build/probes/hits"
+    if os.path.exists(hits):
+        bind(hits, f"root{hits}")
     mount_devices()
     mount_kernel(list(groups))
     os.chdir("root")

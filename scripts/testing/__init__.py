@@ -1,0 +1,1 @@
+"""The programs behind `./scripts/test --changed`, `--record` and `--all`. CONTRIBUTING.md describes them."""

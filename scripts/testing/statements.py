@@ -1,0 +1,96 @@
+"""Lists the statements of a Python source file, grouped by the function that they belong to.
+
+`probes.py` counts coverage in these units, and `changes.py` expresses a diff in them. A statement is identified by
+its function's name and its position within that function, so an edit elsewhere in the file does not affect it.
+"""
+
+import ast
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+# The scope of the statements that run when a module is imported: those at the top level and in class bodies.
+IMPORT_TIME = ""
+
+Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+@dataclass(frozen=True)
+class Statement:
+    """One executable statement. The statements inside a compound one, such as `if`, are listed separately."""
+
+    node: ast.stmt
+    # The list of statements that contains it.
+    block: list[ast.stmt]
+    # The dotted name of its function, such as `Agent.run`, or IMPORT_TIME.
+    scope: str
+    # The dotted name of the function or class that directly contains it; empty at the top level.
+    owner: str
+    # How many blocks of its scope enclose it.
+    depth: int
+
+    @property
+    def text(self) -> str:
+        """Returns a normal form of its code, without comments, layout and the statements inside it."""
+        return f"{self.depth} {_own_code(self.node)}"
+
+
+def by_scope(tree: ast.Module) -> dict[str, list[Statement]]:
+    """Returns the statements of each scope in source order. Functions with the same name share a scope."""
+    scopes: dict[str, list[Statement]] = {}
+    for statement in _walk(tree.body, IMPORT_TIME, "", 0):
+        scopes.setdefault(statement.scope, []).append(statement)
+    return scopes
+
+
+def fingerprint(statements: list[Statement]) -> int:
+    """Returns a number that changes when a statement of the scope does."""
+    return zlib.crc32("\n".join(statement.text for statement in statements).encode())
+
+
+def _walk(block: list[ast.stmt], scope: str, owner: str, depth: int) -> Iterator[Statement]:
+    for node in block:
+        if not _is_executable(node):
+            continue
+        yield Statement(node, block, scope, owner, depth)
+        if isinstance(node, Function | ast.ClassDef):
+            name = f"{owner}.{node.name}" if owner else node.name
+            if isinstance(node, ast.ClassDef):
+                yield from _walk(node.body, scope, name, depth + 1)
+            else:
+                yield from _walk(node.body, name, name, 0)
+        else:
+            for inner in _blocks_of(node):
+                yield from _walk(inner, scope, owner, depth + 1)
+
+
+def _is_executable(node: ast.stmt) -> bool:
+    """Docstrings, `...`, declarations and imports from `__future__` do nothing at run time."""
+    if isinstance(node, ast.Expr):
+        return not isinstance(node.value, ast.Constant)
+    if isinstance(node, ast.ImportFrom):
+        return node.module != "__future__"
+    return not isinstance(node, ast.Global | ast.Nonlocal)
+
+
+def _blocks_of(node: ast.stmt) -> Iterator[list[ast.stmt]]:
+    yield getattr(node, "body", [])
+    for clause in (*getattr(node, "handlers", ()), *getattr(node, "cases", ())):
+        yield clause.body
+    yield getattr(node, "orelse", [])
+    yield getattr(node, "finalbody", [])
+
+
+def _own_code(value: object) -> str:
+    """Works like `ast.dump`, but leaves out nested blocks, and is the same in each Python."""
+    if isinstance(value, ast.Constant):
+        return repr(value.value)
+    if isinstance(value, ast.AST):
+        # Later versions of Python add fields, which are empty unless the code uses new syntax.
+        fields = (f"{name}={_own_code(field)}" for name, field in ast.iter_fields(value) if field)
+        return f"{type(value).__name__}({','.join(fields)})"
+    if isinstance(value, list):
+        if isinstance(value[0], ast.stmt):
+            return "block"
+        return f"[{','.join(map(_own_code, value))}]"
+    return str(value)

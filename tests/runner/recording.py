@@ -1,0 +1,30 @@
+"""Gives each file of tests its own record of the statements that ran, during `./scripts/test --record`.
+
+The probes of `scripts/testing/probes.py` write to one fixed path. A worker mounts a file of its own over that path,
+so every process that it starts records there, whatever its environment and its user.
+"""
+
+import builtins
+import mmap
+import os
+from pathlib import Path
+from urllib.parse import quote
+
+from orchestra_agent.runtime.spawner import syscalls
+from scripts.testing.probes import HITS, HITS_FILE, HITS_OF_TESTS
+
+
+def begin(root: Path, test_file: str) -> None:
+    """Makes this process and its future children record for one file of tests, if the checkout has probes."""
+    shared = root / HITS_FILE
+    if not shared.exists():
+        return
+    own = root / HITS_OF_TESTS / quote(test_file, safe="")
+    with own.open("a+b") as file:
+        file.truncate(shared.stat().st_size)
+        os.fchmod(file.fileno(), 0o666)
+        setattr(builtins, HITS, mmap.mmap(file.fileno(), 0))
+    # Some workers have no mount namespace yet.
+    syscalls.unshare(syscalls.CLONE_NEWNS)
+    syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
+    syscalls.mount(str(own), str(shared), "", syscalls.MS_BIND)
