@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-RELEASED = Path(__file__).resolve().parents[1] / "testdata" / "released"
+from tests.released.versions import RELEASED
 
 
 @pytest.fixture(params=sorted(folder.name for folder in RELEASED.iterdir() if folder.is_dir()))

@@ -18,6 +18,12 @@ async def start_master(site: Site, name: str, code: Path = ROOT) -> None:
     )  # fmt: skip
 
 
+async def until_masters_listen(site: Site, *names: str) -> None:
+    """Waits until these masters accept connections on their API ports."""
+    for name in names:
+        await site.until_listening(MASTERS[name], 7170)
+
+
 async def start_agent(site: Site, name: str, address: str, first_port: int, code: Path = ROOT) -> None:
     await site.start(
         name, "agent", "--name", name, "--master", SERVER, "--data-dir", name, "--address", address,

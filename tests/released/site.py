@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import re
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -10,9 +12,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from scripts.programs import ROOT
 from tests.waiting import DEADLINE_SECONDS, until
 
-ROOT = Path(__file__).resolve().parents[2]
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
 # Brings loopback up (SIOCSIFFLAGS), and ends with whoever holds its standard input.
 # Source: netdevice(7).
@@ -84,6 +86,38 @@ class Site:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         )
+
+    async def program(self, *words: str | Path) -> tuple[int, str]:
+        """Runs a third-party program there. Returns its exit code, and its output and errors as one text."""
+        process = await asyncio.create_subprocess_exec(
+            *self._within, *words,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=self.directory,
+        )  # fmt: skip
+        output, _ = await process.communicate()
+        return await process.wait(), output.decode()
+
+    async def until_listening(self, address: str, port: int) -> None:
+        """Waits for a TCP listener. That costs far less than repeating a command until it reaches the server."""
+        # The holder has exited if the site is in the machine's own network.
+        tables = Path(f"/proc/{self._holder.pid if self._within else 'self'}/net")
+        number = int.from_bytes(socket.inet_aton(address), sys.byteorder)
+        # Local address, remote address, and the state LISTEN. Source: proc_net(5).
+        listener = re.compile(f"{number:08X}:{port:04X} 0+:0000 0A")
+        # With grpcio, a master listens on IPv4 addresses with IPv6 sockets.
+        await until(
+            lambda: any(listener.search(table.read_text()) for table in tables.glob("tcp*")),
+            what=f"a listener on {address}:{port}",
+        )
+
+    async def until_answered(self, url: str, *curl_options: str | Path) -> str:
+        """Waits until a GET of the URL succeeds, and returns the body."""
+        curl = "curl", "--silent", "--show-error", "--fail", "--max-time", "10", "--noproxy", "*"
+        _, body = await until(
+            lambda: self.program(*curl, *curl_options, url),
+            lambda result: result[0] == 0,
+            what=f"an answer from {url}",
+        )
+        return body
 
     def log(self, name: str) -> Path:
         """Where a process says what it does."""

@@ -24,7 +24,7 @@ async def printed(server: str, *words: str) -> str:
 def objects(text: str) -> Objects:
     """The objects of a printed list by kind, namespace and name."""
     found = {}
-    for each in yaml.safe_load(text)["items"]:
+    for each in yaml.load(text, yaml.CSafeLoader)["items"]:
         metadata = each["metadata"]
         found[each["kind"], metadata.get("namespace", ""), metadata["name"]] = each
     return found

@@ -1,4 +1,4 @@
-"""Pods with images that 0.4.0 has started run on under today's agent, and restart as today's do."""
+"""Pods with images that a release has started run on under today's agent, and restart as today's do."""
 
 import subprocess
 from pathlib import Path
@@ -9,7 +9,7 @@ from tests.images import busybox
 from tests.needs import needs_root, require
 from tests.released.group import reset_agent
 from tests.released.site import ROOT, Site
-from tests.released.test_upgrade import old_code
+from tests.released.versions import live_versions, old_code
 from tests.waiting import until
 
 pytestmark = [needs_root, pytest.mark.long]
@@ -41,15 +41,19 @@ def make_image(folder: Path) -> None:
     subprocess.run(["sh", "-ec", steps], cwd=folder, check=True)
 
 
-async def test_a_pod_with_an_image_runs_on(tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", list(live_versions("0.4.0")))
+async def test_a_pod_with_an_image_runs_on(version: str, tmp_path: Path) -> None:
     require("umoci")
-    old = old_code("0.4.0", tmp_path / "old")
+    old = old_code(version)
+    # Since 0.5.0, the program of a container with an image is its PID 1.
+    first_pid = "2" if version == "0.4.0" else "1"
     make_image(tmp_path)
     (tmp_path / "objects.yaml").write_text(OBJECTS)
     async with Site(tmp_path) as site:
 
         async def start(code: Path) -> None:
             await site.start("m", "master", "--listen", MASTER, "--data-dir", "m", code=code)
+            await site.until_listening("127.84.0.1", 7170)
             words = "--name", "n", "--master", MASTER, "--data-dir", "n", "--address", "127.84.0.11"
             await site.start("n", "agent", *words, code=code)
 
@@ -66,15 +70,15 @@ async def test_a_pod_with_an_image_runs_on(tmp_path: Path) -> None:
         try:
             await typed("push", "image.tar", "box:1", code=old)
             await typed("apply", "-f", "objects.yaml", code=old)
-            await sees(["2"], "old", old)
+            await sees([first_pid], "old", old)
             for name in ("n", "m"):
                 await site.stop(name)
             await start(ROOT)
             await typed("patch", "configmap", "settings", "-p", '{"data": {"word": "new"}}')
-            await sees(["2"], "new")
-            # The next container starts in the sandbox that 0.4.0 has made.
+            await sees([first_pid], "new")
+            # The next container starts in the sandbox that the release has made.
             await typed("exec", "p", "--", "touch", "/data/end")
-            await sees(["2", "1"], "new")
+            await sees([first_pid, "1"], "new")
             await typed("delete", "pod", "p")
             await until(lambda: not list((tmp_path / "n/pods").iterdir()))
         finally:

@@ -1,4 +1,4 @@
-"""Every module of 0.4.0 can be imported under the path that it had, and the offered ones keep their names."""
+"""Every module of a release can be imported under the path that it had, and the offered ones keep their names."""
 
 import importlib
 import subprocess
@@ -7,11 +7,11 @@ import sys
 import pytest
 
 from orchestra.moved import MOVED, MOVED_NAMES, new_path
-from tests.released.conftest import RELEASED
 from tests.released.site import ROOT
+from tests.released.versions import RELEASED
 
-# Each line has a module, and after it the names that programs may take from it.
-MODULES = [line.split() for line in (RELEASED / "0.4.0" / "modules.txt").read_text().splitlines()]
+# Each line has a module, and after it the names that programs may take from it. 0.3.0 has no such list.
+MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
 
 
 def test_an_old_path_yields_the_module_of_today() -> None:

@@ -1,17 +1,30 @@
 """Masters and an agent of today start on the data directories of a released version."""
 
-import asyncio
 import random
+import shutil
+import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.integration.access import load
-from tests.needs import needs_root
+from tests.needs import needs_root, require
 from tests.released.conftest import unpack
-from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
+from tests.released.group import (
+    MASTERS,
+    SERVER,
+    pods,
+    reset_agent,
+    start_agent,
+    start_master,
+    until_masters_listen,
+)
 from tests.released.site import Site
-from tests.released.stored import KEYS, kinds, lost, objects, released_objects
+from tests.released.stored import KEYS, Objects, kinds, lost, objects, released_objects
+from tests.released.versions import is_at_least, live_versions
+from tests.waiting import until
 
 pytestmark = pytest.mark.long
 
@@ -27,6 +40,19 @@ MOVES = {
     "StatefulSet",
     "DaemonSet",
     "PodDisruptionBudget",
+    "Ingress",
+}
+# The cluster has issued this certificate for 90 days, and renews it if the test runs later than that.
+RENEWED = ("Secret", "shop", "issued-tls")
+# The agent deletes this mirror pod and creates it again, because its data directory has another path now.
+PROXY_POD = ("Pod", "kube-system", "orchestra-proxy-n1")
+# An upgrade from 0.3.0 or 0.4.0 adds objects with these names, and all objects in these namespaces.
+ADDED = {
+    "kube-public",
+    "kube-node-lease",
+    "extension-apiserver-authentication",
+    "system-cluster-critical",
+    "system-node-critical",
 }
 
 
@@ -36,8 +62,31 @@ async def statuses(site: Site) -> list[list[str]]:
     return [line.split()[1:3] for line in members.splitlines()]
 
 
+def check_objects(before: Objects, now: Objects) -> None:
+    """Checks that the cluster has every object of the release, unchanged, and only the expected new ones."""
+    before = {key: each for key, each in before.items() if key != PROXY_POD}
+    now = {key: each for key, each in now.items() if key != PROXY_POD}
+    assert ("Namespace", "", "kube-public") in now
+    assert {key for key in now if key in before or not ADDED.intersection(key)} == {
+        *before,
+        ("Service", "default", "kubernetes"),
+        ("Service", "kube-system", "kube-dns"),
+    }
+    assert all(each["spec"]["clusterIPs"] for key, each in now.items() if key[0] == "Service")
+    for key, each in before.items():
+        assert now[key]["metadata"]["uid"] == each["metadata"]["uid"], key
+        if key[0] in MOVES:
+            assert not list(lost(each["spec"], now[key]["spec"])), key
+        elif key != RENEWED:
+            assert not list(lost(each, now[key])), key
+
+
 @needs_root
+@pytest.mark.parametrize("release", list(live_versions()), indirect=True)
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
+    has_rest_api = is_at_least(release.name, "0.5.0")
+    if has_rest_api:
+        require("curl", "haproxy", "kubectl")
     before = released_objects(release)
     unpack(release / "agent.tar.gz", tmp_path)
     # A node's containers are told from others by this number, and this test may run twice at a time.
@@ -45,10 +94,10 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
     async with Site(tmp_path) as site:
         for name in masters:
             await start_master(site, name)
-        async with asyncio.timeout(60):
-            # A new leader has not heard from all of them yet.
-            while await statuses(site) != [[name, "started"] for name in MASTERS]:
-                pass
+        await until_masters_listen(site, *MASTERS)
+        # A new leader has not heard from all of them yet.
+        started = [[name, "started"] for name in MASTERS]
+        await until(lambda: statuses(site), lambda found: found == started)
         await start_agent(site, "n1", "127.84.0.11", 21000)
         try:
             await site.until_done("wait", "node/n1", "--for=condition=Ready", "--timeout=30s", "-s", SERVER)
@@ -56,22 +105,7 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *apps)
             await site.printed("wait", "--for=condition=Ready", *apps)
             now = objects(await site.printed("get", kinds(before), "-A", "-o", "yaml", "-s", SERVER))
-            # These come with the upgrade, and so does what controllers put into each namespace.
-            new = {"kube-public", "kube-node-lease", "extension-apiserver-authentication"}
-            new |= {"system-cluster-critical", "system-node-critical"}
-            assert ("Namespace", "", "kube-public") in now
-            assert {key for key in now if not new.intersection(key)} == {
-                *before,
-                ("Service", "default", "kubernetes"),
-                ("Service", "kube-system", "kube-dns"),
-            }
-            assert all(each["spec"]["clusterIPs"] for key, each in now.items() if key[0] == "Service")
-            for key, each in before.items():
-                parts = ("spec",) if key[0] in MOVES else each
-                assert not [
-                    found for part in parts if part in each for found in lost(each[part], now[key][part])
-                ]
-                assert now[key]["metadata"]["uid"] == each["metadata"]["uid"]
+            check_objects(before, now)
             await site.printed("rollout", "undo", "-n", "shop", "deploy/front", "-s", SERVER)
             await site.printed("rollout", "status", "-n", "shop", "deploy/front", "-s", SERVER)
             words = "exec", "-n", "shop", "deploy/front", "-s", SERVER, "--", "cat", "/etc/shop/greeting"
@@ -80,6 +114,10 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
                 await use_user_and_volume(site, release)
             else:
                 await close_under_load(site)
+            if has_rest_api:
+                await use_custom_resource(site)
+                await use_ingresses(site, release)
+                await use_kubeconfigs(site, release)
         finally:
             await reset_agent(site, "n1")
 
@@ -87,6 +125,7 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
 async def use_user_and_volume(site: Site, release: Path) -> None:
     """The release's user logs in with its context, and finds the file that a pod of an image wrote to its volume."""
     ada = "--context", "ada"
+    without_contexts = site.config
     site.config = release / "user.yaml"
     assert "ada" in await site.printed("auth", "whoami", *ada)
     # The release's default roles have been brought up to date.
@@ -95,6 +134,44 @@ async def use_user_and_volume(site: Site, release: Path) -> None:
     assert "selfsubjectreviews" in rights
     read = "exec", "-n", "shop", "db-0", *ada, "--", "cat", "/data/first"
     assert await site.printed(*read) == (release / "volume.txt").read_text()
+    site.config = without_contexts
+
+
+async def use_custom_resource(site: Site) -> None:
+    """The release's definition still gives its kind a short name, a column, a default and a CEL rule."""
+    widget = "wg/first", "-n", "shop", "-s", SERVER
+    assert (await site.printed("get", *widget)).split() == ["NAME", "SIZE", "first", "3"]
+    _, _, error = await site.run("patch", *widget, "--type=merge", "-p", '{"spec": {"size": 2}}')
+    assert "a widget cannot shrink" in error
+    grow = "--type=merge", "-p", '{"spec": {"size": 4, "color": null}}'
+    shown = "-o", "jsonpath={.spec.size} {.spec.color} {.status.phase}"
+    assert await site.printed("patch", *widget, *grow, *shown) == "4 grün Built"
+
+
+async def use_ingresses(site: Site, release: Path) -> None:
+    """Both Ingresses serve HTTPS to a client that trusts only the certificates that it trusted at the release.
+
+    The first host has a user's certificate, which is valid for thousands of years. The second has one of the
+    cluster's own authority, which the cluster must renew with the same root once it has expired.
+    """
+    for host in ("shop.example.org", "shop.home.arpa"):
+        options = "--cacert", release / "ingress-roots.pem", "--resolve", f"{host}:443:127.84.0.11"
+        assert "Directory listing" in await site.until_answered(f"https://{host}/", *options)
+
+
+async def use_kubeconfigs(site: Site, release: Path) -> None:
+    """kubectl works with both forms of the release's kubeconfig. Their token and authority never expire."""
+    # The default form names the Python and the profile of its credential plugin by their paths.
+    with_plugin = yaml.safe_load((release / "kubeconfig.yaml").read_text())
+    plugin = with_plugin["users"][0]["user"]["exec"]
+    plugin["command"] = sys.executable
+    plugin["args"][-1] = str(shutil.copy(release / "kubeconfig-profile.json", site.directory))
+    (site.directory / "kubeconfig.yaml").write_text(yaml.safe_dump(with_plugin))
+    for kubeconfig in (release / "kubeconfig-direct.yaml", site.directory / "kubeconfig.yaml"):
+        kubectl = "kubectl", "--kubeconfig", kubeconfig, "--cache-dir", "kubectl-cache"
+        get_pod = partial(site.program, *kubectl, "get", "pod/db-0", "-n", "shop", "-o", "name")
+        # On a busy machine, the plugin's forwarder may give up on its first call to the masters.
+        await until(get_pod, lambda result: result == (0, "pod/db-0\n"), what=f"kubectl with {kubeconfig}")
 
 
 async def close_under_load(site: Site) -> None:
@@ -119,9 +196,11 @@ async def test_a_backup_begins_a_new_cluster(release: Path, tmp_path: Path) -> N
         backup = str(release / "backup.snapshot")
         await site.printed("snapshot", "restore", backup, "--data-dir", "restored")
         await site.start("m1", "master", "--data-dir", "restored", "--listen", "127.84.0.1:7170")
+        await until_masters_listen(site, "m1")
         history = ("rollout", "history", "-n", "shop", "deploy/front", "-s", "127.84.0.1:7170")
         assert await site.until_done(*history) == (release / "history.txt").read_text()
-        secret = objects(
-            await site.printed("get", "secrets", "-n", "shop", "-o", "yaml", "-s", "127.84.0.1:7170")
-        )
-        assert secret["Secret", "shop", "door"] == released_objects(release)["Secret", "shop", "door"]
+        before = released_objects(release)
+        wanted = [key for key in before if key[0] == "Widget" or key == ("Secret", "shop", "door")]
+        listed = kinds({key: before[key] for key in wanted})
+        now = objects(await site.printed("get", listed, "-n", "shop", "-o", "yaml", "-s", "127.84.0.1:7170"))
+        assert [now[key] for key in wanted] == [before[key] for key in wanted]

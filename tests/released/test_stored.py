@@ -10,6 +10,7 @@ from orchestra.security.access.sealed_store import SealedStore
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
+from orchestra.store.persistence.annex import store_bytes
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.snapshots import read_chunks
 from orchestra.store.replication.datadir import read_machine
@@ -19,11 +20,16 @@ from tests.released.stored import KEYS, kinds, lost, objects, printed, released_
 
 
 def machine_of(backup: Path) -> Machine:
-    return read_machine(read_chunks(SystemDisk(), backup, None, ""), backup)[1]
+    """Reads the store of a backup. Since 0.5.0, the pushed images follow it in the same file."""
+    disk = SystemDisk()
+    return read_machine(read_chunks(disk, backup, None, "", store_bytes(disk, backup)), backup)[1]
 
 
-async def check(release: Path, backup: Path, *, but: tuple[str, ...] = ()) -> None:
-    """Every object is there as it was printed, but for some kinds; so are the revisions and etcd's own keys."""
+async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] = ()) -> None:
+    """Every object is there as it was printed; so are the revisions and etcd's own keys.
+
+    Of the kinds in `status_differs`, only the spec is compared.
+    """
     machine, before = machine_of(backup), released_objects(release)
     store = MemoryStore(machine=machine)
     if keys := restored_keys(machine, release / KEYS):
@@ -32,9 +38,11 @@ async def check(release: Path, backup: Path, *, but: tuple[str, ...] = ()) -> No
         now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")
     assert now.keys() == before.keys()
-    assert not [
-        (key, *lost(before[key], now[key])) for key in before if key[0] not in but and now[key] != before[key]
-    ]
+    for key, each in before.items():
+        if key[0] in status_differs:
+            assert not list(lost(each.get("spec", {}), now[key].get("spec", {}))), key
+        else:
+            assert now[key] == each, (key, *lost(each, now[key]))
     assert history == (release / "history.txt").read_text()
     greeting, leased = (machine.range(Range(key)).kvs[0] for key in (b"greeting", b"leased"))
     assert (greeting.value, greeting.version) == (b"hello again", 2)
@@ -52,6 +60,6 @@ async def test_a_backup_holds_what_was_printed(release: Path) -> None:
 async def test_a_data_directory_holds_what_was_printed(
     release: Path, masters: dict[str, Path], tmp_path: Path, name: str
 ) -> None:
-    """The node and its DaemonSets differ: the agent was stopped after the objects were printed."""
+    """The node, and what runs on it, differ: the agent was stopped after the objects were printed."""
     save_offline(masters[name], tmp_path / "backup")
-    await check(release, tmp_path / "backup", but=("Node", "DaemonSet"))
+    await check(release, tmp_path / "backup", status_differs=("Node", "DaemonSet", "Ingress"))

@@ -1,18 +1,23 @@
 """A released cluster becomes one of today's version, process by process, while its pods run and are asked."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.needs import needs_root
-from tests.released.conftest import RELEASED
-from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
+from tests.needs import needs_root, require
+from tests.released.group import (
+    MASTERS,
+    SERVER,
+    pods,
+    reset_agent,
+    start_agent,
+    start_master,
+    until_masters_listen,
+)
 from tests.released.site import ROOT, Site
+from tests.released.versions import RELEASED, is_at_least, live_versions, old_code
 from tests.waiting import until
 
-COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee"}
 pytestmark = [needs_root, pytest.mark.long]
 FIRST, SECOND = "127.84.0.11", "127.84.0.12"
 # A template whose pods' request follows from their limit.
@@ -49,7 +54,28 @@ kind: Service
 metadata: {name: late}
 spec: {type: NodePort, selector: {app: late}, ports: [{port: 80, targetPort: http, nodePort: 31099}]}
 """
-ASKS_ONCE = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
+# What clusters have since 0.5.0: a custom kind, and an Ingress, for which each node runs the proxy.
+CUSTOM_KIND_AND_INGRESS = """
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {kind: Widget, plural: widgets}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema: {openAPIV3Schema: {type: object, properties: {size: {type: integer}}}}
+---
+{apiVersion: example.com/v1, kind: Widget, metadata: {name: first}, size: 3}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: front, namespace: shop}
+spec: {defaultBackend: {service: {name: front, port: {name: http}}}}
+"""
 # Writes and reads through any master until a file is there, and fails as ASKS does. Only a write that is
 # under way may lose its answer, once for each master: a stopping one waits for it for a second and no longer.
 WRITES = """
@@ -77,71 +103,64 @@ async def main(count=0, lost=0):
 asyncio.run(main())
 """
 # Asks until a file is there; fails with the first request that does, else says how many there were.
+# It uses a plain socket, which takes a fraction of urllib's CPU time.
 ASKS = """
-import sys, time, urllib.request
-from pathlib import Path
-urls, end = sys.argv[1].split(), Path(sys.argv[2])
+import os, socket, sys, time
+end, address, *ports = sys.argv[1:]
 count = 0
-while not end.exists():
-    urllib.request.urlopen(urls[count % len(urls)], timeout=10).read()
+while not os.path.exists(end):
+    port = int(ports[count % len(ports)])
+    with socket.create_connection((address, port), timeout=10) as connection:
+        connection.sendall(b"GET / HTTP/1.1\\r\\nHost: front\\r\\nConnection: close\\r\\n\\r\\n")
+        answer = connection.makefile("rb").read()
+    assert answer[8:13] == b" 200 " and b"</html>" in answer, (port, answer)
     count += 1
     time.sleep(0.01)
 print(count)
 """
 
 
-def old_code(version: str, to: Path) -> Path:
-    """The released version's source, with its messages generated for this virtual environment."""
-    commit = COMMITS[version]
-    found = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
-    assert found.returncode == 0, (
-        f"commit {commit}, which {version} was released from, is not in this clone: "
-        f"run `git fetch --unshallow` ({found.stderr.decode().strip()})"
-    )
-    to.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", to], input=found.stdout, check=True)
-    protos = sorted(str(path) for path in (to / "protos").rglob("*.proto"))
-    out = f"-I{to / 'protos'}", f"--python_out={to}", f"--grpc_python_out={to}"
-    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *out, *protos], check=True)
-    return to
-
-
-async def until_answered(site: Site, url: str) -> None:
-    """Waits until a node port answers."""
-
-    async def errors() -> bytes:
-        return (await (await site.python(ASKS_ONCE, url)).communicate())[1]
-
-    await until(errors, lambda text: not text, what=f"an answer from {url}")
-
-
-async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
-    old = old_code(release.name, tmp_path / "old")
+@pytest.mark.parametrize("version", list(live_versions()))
+async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
+    has_custom_kinds_and_ingress = is_at_least(version, "0.5.0")
+    require("curl")
+    if has_custom_kinds_and_ingress:
+        require("haproxy")
+    old = old_code(version)
     manifest = str(RELEASED / "0.3.0" / "many.yaml")
     async with Site(tmp_path) as site:
         for name in MASTERS:
             await start_master(site, name, old)
+        await until_masters_listen(site, *MASTERS)
         await site.until_done("member", "list", "-s", SERVER, code=old)
         await site.until_done("get", "all", "-s", SERVER)
-        assert "too old to serve custom kinds" in (await site.run("get", "wg.example.com", "-s", SERVER))[2]
+        if not has_custom_kinds_and_ingress:
+            _, _, error = await site.run("get", "wg.example.com", "-s", SERVER)
+            assert "too old to serve custom kinds" in error
         # A node of each version under masters of the old one.
         await start_agent(site, "n1", FIRST, 21000, old)
         await start_agent(site, "n2", SECOND, 22000)
         try:
-            for node in ("n1", "n2"):
-                await site.until_done("wait", f"node/{node}", "--for=condition=Ready", "-s", SERVER, code=old)
+            ready = "wait", "node/n1", "node/n2", "--for=condition=Ready", "-s", SERVER
+            await site.until_done(*ready, code=old)
             await site.printed("apply", "-f", manifest, "-s", SERVER)
+            ports = ["31080"]
+            if has_custom_kinds_and_ingress:
+                (tmp_path / "newer.yaml").write_text(CUSTOM_KIND_AND_INGRESS)
+                await site.until_done("apply", "-f", "newer.yaml", "-s", SERVER, code=old)
+                ports.append("80")
             status = "rollout", "status", "-n", "shop", "deploy/front", "-s", SERVER
             await site.printed(*status, code=old)
             before = await pods(site)
             assert len(before) == 4
             end = tmp_path / "end"
             for address in (FIRST, SECOND):
-                await until_answered(site, f"http://{address}:31080/")
+                for port in ports:
+                    await site.until_answered(f"http://{address}:{port}/")
             # An agent of 0.3.0 serves its node ports itself, so they are closed while it restarts.
-            first_end = tmp_path / "first-end" if release.name == "0.3.0" else end
-            asking_first = await site.python(ASKS, f"http://{FIRST}:31080/", str(first_end))
-            asking_second = await site.python(ASKS, f"http://{SECOND}:31080/", str(end))
+            first_end = tmp_path / "first-end" if version == "0.3.0" else end
+            asking_first = await site.python(ASKS, str(first_end), FIRST, *ports)
+            asking_second = await site.python(ASKS, str(end), SECOND, *ports)
             await site.printed("create", "configmap", "written", "-s", SERVER)
             writing = await site.python(WRITES, SERVER, str(end))
             for number, name in enumerate(MASTERS):
@@ -152,6 +171,7 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
                     words = "label", "configmap/settings", "-n", "shop", label, "--overwrite", "-s", SERVER
                     await site.printed(*words, code=code)
                 await start_master(site, name)
+                await until_masters_listen(site, name)
                 address = f"{MASTERS[name]}:7170"
                 said = await site.until_done(
                     "get", "cm/settings", "-n", "shop", "--show-labels", "-s", address
@@ -164,7 +184,7 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             (tmp_path / "late.yaml").write_text(LATE)
             await site.printed("apply", "-f", "late.yaml", "-s", SERVER)
             for address in (FIRST, SECOND):
-                await until_answered(site, f"http://{address}:31099/")
+                await site.until_answered(f"http://{address}:31099/")
             exec_ = "exec", "-n", "shop", "-s", SERVER
             # The released agent under today's masters, and then today's in its place.
             for upgraded in (False, True):
@@ -174,13 +194,15 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
                         await asking_first.wait()
                     await site.stop("n1")
                     await start_agent(site, "n1", FIRST, 21000)
-                    ready = "wait", "node/n1", "--for=condition=Ready", "-s", SERVER
                     await site.until_done(*ready)
                 for name in before:
                     if name != "once":
                         assert await site.until_done(*exec_, name, "--", "echo", "here") == "here\n"
             sets = await site.printed("get", "rs", "-n", "shop", "-o", "name", "-s", SERVER)
             assert sets.count("/limited-") == 1
+            if has_custom_kinds_and_ingress:
+                widget = "widget/first", "-o", "jsonpath={.size}", "-s", SERVER
+                assert await site.printed("label", *widget, "upgraded=yes") == "3"
             end.touch()
             for traffic in (asking_first, asking_second, writing):
                 answered, wrong = await traffic.communicate()

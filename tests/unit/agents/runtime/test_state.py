@@ -124,9 +124,14 @@ def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None
     """Class and attribute names of the released version hold in both directions: upgrade and rollback."""
     text = (RELEASED / release / "spawner.json").read_text()
     spawner = unpack(text, STATE_CLASSES)
-    (process,) = (each for each in spawner._supervisor.processes.values() if not each.inside)
-    assert (process.id, process.pid, process.pause_pid, process.filter) == ("p/c/1", 100, 99, b"\x01")
     old, new = (resolved(json.loads(each), []) for each in (text, pack(spawner)))
+    stored_processes = old["state"]["_processes"]["dict"]
+    assert stored_processes
+    for name, stored in stored_processes:
+        process = spawner._supervisor.processes[name]
+        fields = stored["state"]
+        assert (process.id, process.pid, process.pause_pid) == (name, fields["pid"], fields["pause"])
+        assert process.filter == fields["filter"]["bytes"].encode("latin-1")
     # Whether to fork a process ahead, which each version decides itself.
     old["state"].pop("_unready", None)
     assert is_covered(old, new)
