@@ -1,0 +1,103 @@
+"""`scripts/setup` with the real pip, on a tiny project of the same shape whose packages come from a folder."""
+
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+from scripts.programs import ROOT
+
+PYPROJECT = """
+[build-system]
+requires = []
+build-backend = "backend"
+backend-path = ["."]
+"""
+# A build backend that hands pip a ready wheel, because setuptools would have to be downloaded.
+BACKEND = """
+import shutil
+def build_editable(wheel_directory, config_settings=None, metadata_directory=None):
+    shutil.copy("orchestra_cluster-1-py3-none-any.whl", wheel_directory)
+    return "orchestra_cluster-1-py3-none-any.whl"
+"""
+
+
+def write_wheel(folder: Path, name: str, files: dict[str, str], *metadata: str) -> None:
+    info = f"{name}-1.dist-info"
+    with zipfile.ZipFile(folder / f"{name}-1-py3-none-any.whl", "w") as wheel:
+        headers = ["Metadata-Version: 2.1", f"Name: {name}", "Version: 1", *metadata]
+        wheel.writestr(f"{info}/METADATA", "\n".join(headers))
+        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{info}/RECORD", "")
+        for path, text in files.items():
+            wheel.writestr(path, text)
+
+
+def make_checkout(checkout: Path) -> None:
+    """Writes a project that requires `library`, and `tool` for developers."""
+    for path in (
+        "setup.py",
+        "scripts/protoc.py",
+        "protos/orchestra/pb/a.proto",
+        "orchestra/pb/api_v1_pb2.py",
+    ):
+        (checkout / path).parent.mkdir(parents=True, exist_ok=True)
+        (checkout / path).touch()
+    (checkout / "pyproject.toml").write_text(PYPROJECT)
+    (checkout / "backend.py").write_text(BACKEND)
+    for script in ("setup", "up"):
+        shutil.copy(ROOT / "scripts" / script, checkout / "scripts")
+    files = {
+        "command.py": "import library, sys\ndef main(): print(*sys.argv[1:])",
+        "__editable__.orchestra_cluster-1.pth": "",
+        "orchestra_cluster-1.dist-info/entry_points.txt": "[console_scripts]\norchestra = command:main",
+    }
+    requirements = "Provides-Extra: dev", "Requires-Dist: library", 'Requires-Dist: tool; extra == "dev"'
+    write_wheel(checkout, "orchestra_cluster", files, *requirements)
+
+
+def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> None:
+    """This is one test because making a virtual environment takes seconds."""
+    checkout = tmp_path / "checkout"
+    make_checkout(checkout)
+    index = tmp_path / "index"
+    index.mkdir()
+    environment = {**os.environ, "PYTHON": sys.executable, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}
+
+    def run(script: str, *words: str) -> subprocess.CompletedProcess[str]:
+        command = [checkout / "scripts" / script, *words]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    def has_tool() -> bool:
+        return any(checkout.glob(".venv/lib/*/site-packages/tool.py"))
+
+    assert run("setup", "--nonsense").returncode == 2
+
+    # A package is missing: pip's error is shown, and the next start tries again.
+    failed = run("up")
+    assert (failed.returncode, failed.stdout) == (1, "")
+    assert "No matching distribution found for library" in failed.stderr
+
+    write_wheel(index, "library", {"library.py": ""})
+    write_wheel(index, "tool", {"tool.py": ""})
+    first = run("up", "-v")
+    assert (first.returncode, first.stdout) == (0, "up -v\n"), first.stderr
+    assert "  fetching library\n" in first.stderr
+    assert not has_tool()
+    assert run("up").stderr == ""
+
+    command = checkout / ".venv/bin/orchestra"
+    installed_at = command.stat().st_mtime_ns
+    extended = run("setup")
+    assert extended.returncode == 0, extended.stderr
+    assert has_tool()
+    assert command.stat().st_mtime_ns == installed_at
+    assert (run("setup").stderr, run("up").stderr) == ("", "")
+
+    # After a change the product is installed again. The tools stay, and their own update is still due.
+    (checkout / "setup.py").write_text("# changed")
+    assert "  unpacking\n" in run("up").stderr
+    assert has_tool()
+    assert "adding the developer tools" in run("setup").stderr
