@@ -22,8 +22,6 @@ _NODES = 2
 _START_SECONDS = 120
 _STOP_SECONDS = 60
 _ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
-# The suite's processes starve a small machine for seconds at a time. That must not count as a node's death.
-_MASTER_FLAGS = ("--node-eviction-grace=40s",)
 
 
 class NotStarted(Exception):
@@ -127,7 +125,7 @@ def _start_masters(work: Path, count: int, start: Callable[..., None], further: 
     together = ("--initial-cluster", peers, "--token", os.urandom(16).hex()) if count > 1 else ()
     for name, host in hosts.items():
         flags = ("--name", name, "--listen", f"{host}:7070", "--data-dir", work / name)
-        start(name, _ORCHESTRA, "master", *flags, *together, *_MASTER_FLAGS, *further)
+        start(name, _ORCHESTRA, "master", *flags, *together, *further)
     os.environ["ORCHESTRA_SERVER"] = ",".join(f"{host}:7070" for host in hosts.values())
 
 
