@@ -39,17 +39,36 @@ del __open_hits__
 """
 
 
-def instrument(tree: ast.Module, statements: list[Statement], first_offset: int, hits_file: Path) -> str:
-    """Returns the source of a module with probes. The n-th statement sets the byte at `first_offset + n`.
+def instrument(source: str, statements: list[Statement], first_offset: int, hits_file: Path) -> str:
+    """Returns the source of a module with probes. The n-th of its statements sets the byte at `first_offset + n`.
 
-    The statements must be those of `tree`, which is changed.
+    The rest of the text stays as it is, because some tests read or edit the product's source. The source must be
+    formatted by ruff, which starts each statement on a line of its own.
     """
     if not statements:
-        return ast.unparse(tree)
-    # The docstring and imports from `__future__` have to stay in front.
-    start = min(tree.body.index(statement.node) for statement in statements if statement.block is tree.body)
+        return source
+    # Python counts columns in bytes.
+    lines = source.encode().splitlines(keepends=True)
+    # What to insert at each line and column.
+    insertions: list[tuple[int, int, str]] = []
     for offset, statement in enumerate(statements, first_offset):
-        (probe,) = ast.parse(f"{HITS}[{offset}] = 1").body
-        statement.block.insert(statement.block.index(statement.node), probe)
-    tree.body[start:start] = ast.parse(_PRELUDE.format(name=HITS, path=str(hits_file))).body
-    return ast.unparse(tree)
+        node = statement.node
+        line = _first_line(node)
+        if isinstance(node, ast.If) and lines[line - 1].startswith(b"elif", node.col_offset):
+            # No statement can stand before an `elif`, so the probe becomes a part of its condition.
+            test = node.test
+            insertions.append((test.lineno, test.col_offset, f"{HITS}.__setitem__({offset}, 1) or ("))
+            insertions.append((test.end_lineno or 0, test.end_col_offset or 0, ")"))
+        else:
+            # The docstring and imports from `__future__`, which have to stay in front, are no statements.
+            prelude = _PRELUDE.format(name=HITS, path=str(hits_file)) if offset == first_offset else ""
+            insertions.append((line, 0, f"{prelude}{' ' * node.col_offset}{HITS}[{offset}] = 1\n"))
+    for line, column, text in sorted(insertions, reverse=True):
+        lines[line - 1] = lines[line - 1][:column] + text.encode() + lines[line - 1][column:]
+    return b"".join(lines).decode()
+
+
+def _first_line(node: ast.stmt) -> int:
+    """Returns the line on which a statement starts, which may be that of a decorator."""
+    decorators: list[ast.expr] = getattr(node, "decorator_list", [])
+    return decorators[0].lineno if decorators else node.lineno

@@ -20,25 +20,37 @@ class Statement:
     """One executable statement. The statements inside a compound one, such as `if`, are listed separately."""
 
     node: ast.stmt
-    # The list of statements that contains it.
-    block: list[ast.stmt]
     # The dotted name of its function, such as `Agent.run`, or IMPORT_TIME.
     scope: str
     # The dotted name of the function or class that directly contains it; empty at the top level.
     owner: str
     # How many blocks of its scope enclose it.
     depth: int
+    # Whether it is the first of its block. This tells the end of an `if` from the start of its `else`.
+    opens_block: bool
+
+    @property
+    def code(self) -> str:
+        """Returns a normal form of its code, without comments, layout and the statements inside it."""
+        return _own_code(self.node)
 
     @property
     def text(self) -> str:
-        """Returns a normal form of its code, without comments, layout and the statements inside it."""
-        return f"{self.depth} {_own_code(self.node)}"
+        """Returns its code together with its place in the structure of its scope."""
+        return f"{self.depth} {self.opens_block} {self.code}"
+
+    def names_used(self) -> set[str]:
+        """Returns the variables, attributes and imported names in its own code, except those in annotations."""
+        return set(_names_in(self.node))
 
 
-def by_scope(tree: ast.Module) -> dict[str, list[Statement]]:
+Scopes = dict[str, list[Statement]]
+
+
+def by_scope(source: str, path: str = "<source>") -> Scopes:
     """Returns the statements of each scope in source order. Functions with the same name share a scope."""
-    scopes: dict[str, list[Statement]] = {}
-    for statement in _walk(tree.body, IMPORT_TIME, "", 0):
+    scopes: Scopes = {}
+    for statement in _walk(ast.parse(source, path).body, IMPORT_TIME, "", 0):
         scopes.setdefault(statement.scope, []).append(statement)
     return scopes
 
@@ -49,10 +61,8 @@ def fingerprint(statements: list[Statement]) -> int:
 
 
 def _walk(block: list[ast.stmt], scope: str, owner: str, depth: int) -> Iterator[Statement]:
-    for node in block:
-        if not _is_executable(node):
-            continue
-        yield Statement(node, block, scope, owner, depth)
+    for position, node in enumerate(filter(_is_executable, block)):
+        yield Statement(node, scope, owner, depth, position == 0)
         if isinstance(node, Function | ast.ClassDef):
             name = f"{owner}.{node.name}" if owner else node.name
             if isinstance(node, ast.ClassDef):
@@ -94,3 +104,16 @@ def _own_code(value: object) -> str:
             return "block"
         return f"[{','.join(map(_own_code, value))}]"
     return str(value)
+
+
+def _names_in(node: ast.AST) -> Iterator[str]:
+    if isinstance(node, ast.Name):
+        yield node.id
+    elif isinstance(node, ast.Attribute):
+        yield node.attr
+    elif isinstance(node, ast.alias):
+        yield node.name
+    annotations = (getattr(node, "annotation", None), getattr(node, "returns", None))
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.stmt) and child not in annotations:
+            yield from _names_in(child)

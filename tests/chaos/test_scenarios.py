@@ -21,7 +21,6 @@ pytestmark = [
     needs_pod_network,
     # Half a minute each; on a machine that is busy with something else, minutes.
     pytest.mark.timeout(900),
-    pytest.mark.long,
 ]
 SECONDS = 800.0
 

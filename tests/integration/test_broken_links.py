@@ -18,7 +18,7 @@ from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_clie
 from tests.needs import needs_pod_network
 from tests.waiting import Wait, until
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 
 def output_of(*words: str) -> str:

@@ -26,8 +26,6 @@ from tests.integration.machine import comm
 from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
-pytestmark = pytest.mark.long
-
 
 def alive(pods: Mapping[str, ApiObject], app: str) -> list[ApiObject]:
     return [

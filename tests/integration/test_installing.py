@@ -13,7 +13,7 @@ import pytest
 import orchestra
 import orchestra.pb
 
-pytestmark = [pytest.mark.online, pytest.mark.long]
+pytestmark = pytest.mark.online
 
 ROOT = Path(__file__).resolve().parents[2]
 SDIST = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"

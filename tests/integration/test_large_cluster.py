@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from orchestra.client import Client
 from orchestra.control.agents.pace import LARGE_NODES
 from orchestra.hosts.local.cluster import LocalCluster
@@ -14,8 +12,6 @@ from tests.integration.clusters import cluster_of, patient_client, until_objects
 from tests.integration.scripted_agent import pod_on
 from tests.integration.test_broken_links import said
 from tests.waiting import until
-
-pytestmark = pytest.mark.long
 
 
 async def test_held_agents_live_through_handovers_and_the_end_of_masters() -> None:

@@ -30,8 +30,6 @@ from tests.integration.registry.calls import ask
 from tests.integration.test_masters import Writer, ready, service, typed
 from tests.waiting import until
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(autouse=True)
 def _own_engine(monkeypatch):

@@ -9,8 +9,6 @@ import signal
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
-import pytest
-
 from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
 from orchestra.client import Client
@@ -28,8 +26,6 @@ from tests.integration.etcd_server import EtcdServer
 from tests.integration.examples import apply
 from tests.integration.test_cluster_ranges import until_api_endpoints
 from tests.waiting import DEADLINE_SECONDS, until, until_read
-
-pytestmark = pytest.mark.long
 
 
 async def typed(server: str, *words: str, code: int = 0) -> str:

@@ -13,7 +13,7 @@ from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import Asking, NetnsCluster, until
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 WEB = """
 apiVersion: v1
 kind: Pod

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts.testing import costs
 from tests.needs import needs, needs_root
 from tests.runner.enclosure import has_namespaces
 from tests.waiting import until_blocking
@@ -119,6 +120,35 @@ def test_what_is_left_out_is_named_and_fails_ci(project, ci, expected):
     status, said = project.run(ci=ci)
     assert status == expected
     assert "it needs luck:\n     1 in tests/integration/test_a.py\n" in said
+
+
+def test_exhaustive_tests_run_only_when_asked_for(project):
+    project.write("tests/unit/test_a.py", "import pytest\n@pytest.mark.exhaustive\ndef test_a(): pass\n")
+    project.add("b", [])
+    assert "1 passed, 1 deselected" in project.run()[1]
+    assert "2 passed in" in project.run("--exhaustive")[1]
+
+
+# The daemon uses a second of CPU time, and is nobody's child and still alive when the test ends.
+BUSY_DAEMON = """
+import subprocess, sys
+
+def test_daemon():
+    code = "import os, time\\nif not os.fork():\\n while time.process_time() < 1: pass\\n print(flush=True); time.sleep(999)"
+    with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE) as parent:
+        parent.stdout.readline()
+"""
+
+
+@needs_namespaces
+def test_the_cost_of_a_file_includes_its_daemons(project):
+    project.write("tests/integration/test_a.py", BUSY_DAEMON)
+    project.write("tests/costs.txt", "1.0 1.0 tests/integration/test_deleted.py\n")
+    status, said = project.run("--save-costs")
+    assert status == 0, said
+    saved = costs.load(project.folder)
+    assert list(saved) == ["tests/integration/test_a.py"]
+    assert saved["tests/integration/test_a.py"].cpu_seconds >= 1.0
 
 
 LEAKS = """

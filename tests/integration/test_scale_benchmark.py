@@ -3,12 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
 from scripts.benchmarks.scale.run import measure
 from scripts.benchmarks.scale.settings import Settings
-
-pytestmark = pytest.mark.long
 
 
 async def test_a_kept_cluster_goes_through_all_phases(tmp_path: Path) -> None:

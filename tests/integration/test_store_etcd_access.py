@@ -21,7 +21,6 @@ from tests.integration.etcd_server import EtcdServer
 from tests.needs import require
 from tests.waiting import DEADLINE_SECONDS, until, until_read
 
-pytestmark = pytest.mark.long
 EVERYTHING = Range(b"\0", b"\0")
 ROOT_USER = EtcdAccess(user="root", password="secret")
 

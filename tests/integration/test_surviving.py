@@ -6,8 +6,6 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.vouching import ATTEND_SECONDS
 from orchestra.control.controllers.liveness import NodeState
@@ -21,8 +19,6 @@ from tests.integration.cuttable import Cuttable
 from tests.integration.machine import exists
 from tests.integration.test_agent import is_running, killed, main_of, pod, running, said, seen, settings
 from tests.waiting import until
-
-pytestmark = pytest.mark.long
 
 
 async def rebooted(data_dir: Path) -> None:

@@ -23,8 +23,6 @@ from tests.integration.test_cluster import ready
 from tests.needs import needs_root
 from tests.waiting import until
 
-pytestmark = pytest.mark.long
-
 WAIT_SECONDS = 240
 # Each row goes to `a`, then to `z`. A copy that is not of one moment has more rows in `z`, which it reads later.
 WRITER = """

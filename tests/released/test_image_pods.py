@@ -3,8 +3,6 @@
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.images import busybox
 from tests.needs import needs_root, require
 from tests.released.group import reset_agent
@@ -12,7 +10,7 @@ from tests.released.site import ROOT, Site
 from tests.released.test_upgrade import old_code
 from tests.waiting import until
 
-pytestmark = [needs_root, pytest.mark.long]
+pytestmark = needs_root
 
 MASTER = "127.84.0.1:7170"
 OBJECTS = """

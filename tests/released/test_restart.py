@@ -4,16 +4,12 @@ import asyncio
 import random
 from pathlib import Path
 
-import pytest
-
 from tests.integration.access import load
 from tests.needs import needs_root
 from tests.released.conftest import unpack
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import Site
 from tests.released.stored import KEYS, kinds, lost, objects, released_objects
-
-pytestmark = pytest.mark.long
 
 # What changes when masters and their node come back: it says so, and its containers are started once more.
 # Services get their cluster IPs.

@@ -4,8 +4,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.needs import needs_root
 from tests.released.conftest import RELEASED
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
@@ -13,7 +11,7 @@ from tests.released.site import ROOT, Site
 from tests.waiting import until
 
 COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee"}
-pytestmark = [needs_root, pytest.mark.long]
+pytestmark = needs_root
 FIRST, SECOND = "127.84.0.11", "127.84.0.12"
 # A template whose pods' request follows from their limit.
 LIMITED = """

@@ -4,8 +4,9 @@ Some files keep a core busy and others mostly wait, so no fixed number suits. To
 Too many stretch each file, whose clusters then spend more on heartbeats and whose tests poll for longer: with
 seven files on two cores, the longest took half again as much processor time as alone.
 
-A few files therefore always run, and they come from the front of the queue, where the long ones are. Whenever
-the processor is idle, one more comes from the back. That one is short, so it soon makes room again.
+A few files therefore always run, and they come from the front of the queue, where the slow ones of the second
+tier are. Whenever the processor is idle, one more comes from the back, where the first tier is. That never waits, and
+being slowed down costs it nothing.
 """
 
 import os
@@ -13,6 +14,11 @@ import time
 from enum import Enum, auto
 from pathlib import Path
 
+from scripts.testing.costs import Costs
+
+_FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
+# A file whose cost is not recorded may be slow, so it starts early.
+_UNKNOWN_SECONDS = 30.0
 # The idle time is measured over this span, in which a file that has just started shows what it needs.
 LOOK_SECONDS = 0.25
 # With more idle time than this part of one core, there is room for another file.
@@ -26,6 +32,20 @@ class Turn(Enum):
     REGULAR = auto()
     # It uses time that the others leave.
     FILLER = auto()
+
+
+def in_first_tier(file: str) -> bool:
+    return file.startswith(_FIRST_TIER)
+
+
+def queue_order(files: list[str], recorded: Costs) -> list[str]:
+    """Orders files so that the slowest are at both ends of the queue. The run then ends with quick ones."""
+
+    def seconds(file: str) -> float:
+        return recorded[file].elapsed_seconds if file in recorded else _UNKNOWN_SECONDS
+
+    second_tier = sorted((file for file in files if not in_first_tier(file)), key=seconds, reverse=True)
+    return second_tier + sorted(filter(in_first_tier, files), key=seconds)
 
 
 def next_turn(running: list[Turn], cores: int, at_most: int, idle_cores: float) -> Turn | None:

@@ -1,4 +1,4 @@
-"""The pytest plugin that runs the second tier, repeats its failures, and closes a run with what needs saying.
+"""The pytest plugin that runs the files of tests side by side, repeats failures, and closes a run with what needs saying.
 
 The first tier is decided by the code alone, so a failure there is final. A test of the second tier has real
 processes and may lose a race: with --repeat-failures it runs again alone, and the run reports it as FLAKY.
@@ -13,9 +13,11 @@ from contextlib import ExitStack
 import pytest
 
 from scripts.own_network import own_network
+from scripts.testing import costs
 from tests.runner import enclosure, workers
 from tests.runner.cost_report import CostReport
-from tests.runner.workers import Reports, in_first_tier
+from tests.runner.pacing import in_first_tier, queue_order
+from tests.runner.workers import Reports, file_of
 
 REPEATS = 3
 # With more failures than this, the code or the machine is at fault, and not luck.
@@ -23,7 +25,7 @@ FLAKY_MAX = 3
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    group = parser.getgroup("second tier")
+    group = parser.getgroup("orchestra")
     group.addoption(
         "--files-at-once",
         type=int,
@@ -35,6 +37,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help=f"run each failed test {REPEATS} more times, alone; if it passes each time, report it as FLAKY",
     )
+    group.addoption(
+        "--in-order", action="store_true", help="start the files in the order in which they are named"
+    )
     group.addoption("--exhaustive", action="store_true", help="also run the tests that are marked exhaustive")
     group.addoption("--costs", type=int, metavar="N", help="show the N tests that took the most CPU time")
     group.addoption(
@@ -44,7 +49,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "online: the file fetches packages, so it keeps the machine's network")
-    config.addinivalue_line("markers", "long: the file takes half a minute or more, so it starts early")
     config.addinivalue_line(
         "markers", "exhaustive: a slow variant of another test; it runs only with --exhaustive"
     )
@@ -68,11 +72,21 @@ def _has_failed(reports: Reports) -> bool:
     return any(report.failed for report in reports)
 
 
-def _by_file(items: list[pytest.Item]) -> list[list[pytest.Item]]:
-    files: dict[object, list[pytest.Item]] = {}
-    for item in items:
-        files.setdefault(item.path, []).append(item)
-    return sorted(files.values(), key=lambda file: not any(item.get_closest_marker("long") for item in file))
+def _by_file(session: pytest.Session) -> list[list[pytest.Item]]:
+    """Returns the tests of each file, in the order in which the files start."""
+    files: dict[str, list[pytest.Item]] = {}
+    for item in session.items:
+        files.setdefault(file_of(item), []).append(item)
+    if session.config.option.in_order:
+        return list(files.values())
+    return [files[file] for file in queue_order(list(files), costs.load(session.config.rootpath))]
+
+
+def _most_files_at_once(session: pytest.Session) -> int:
+    # Without namespaces, files of the second tier would take each other's ports.
+    if enclosure.has_namespaces() or all(in_first_tier(file_of(item)) for item in session.items):
+        return 5 * len(os.sched_getaffinity(0))
+    return 1
 
 
 class _Run:
@@ -91,29 +105,21 @@ class _Run:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
-        """Runs a selection that has tests of the second tier. Returns None to leave the run to pytest."""
+        """Runs the collected tests. Returns None to leave the run to pytest."""
         option = self._config.option
         if session.testsfailed or option.collectonly or not session.items:
             return None
-        if hasattr(self._config, "workerinput"):
-            pytest.exit(
-                "the second tier runs its files side by side by itself: leave out -n",
-                pytest.ExitCode.USAGE_ERROR,
-            )
         if option.usepdb:
             # The debugger needs this process's terminal, so the tests run here, in one network of their own.
             stack = ExitStack()
             stack.enter_context(own_network())
             self._config.add_cleanup(stack.close)
             return None
-        # Without namespaces, files would take each other's ports.
-        at_most = option.files_at_once or (
-            5 * len(os.sched_getaffinity(0)) if enclosure.has_namespaces() else 1
-        )
+        at_most = option.files_at_once or _most_files_at_once(session)
         # Workers share this folder, so it must exist before they do.
         self._config._tmp_path_factory.getbasetemp()
         try:
-            workers.run(_by_file(session.items), at_most, self._finished)
+            workers.run(_by_file(session), at_most, self._finished, in_order=option.in_order)
             if len(self._suspects) <= FLAKY_MAX:
                 for item in list(self._suspects):
                     self._repeat(item)
@@ -123,7 +129,8 @@ class _Run:
         return True
 
     def _finished(self, item: pytest.Item, reports: Reports) -> None:
-        if _has_failed(reports) and self._config.option.repeat_failures and not in_first_tier(item):
+        may_repeat = self._config.option.repeat_failures and not in_first_tier(file_of(item))
+        if _has_failed(reports) and may_repeat:
             self._suspects[item] = reports
             self._terminal.write_line(f"\n{item.nodeid} has failed; its report comes at the end")
             return
@@ -156,8 +163,6 @@ class _Run:
     def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None]:
         """Prints below pytest's own summary what was left out and what was flaky."""
         yield
-        if hasattr(self._config, "workerinput"):
-            return
         if self._say_what_was_left_out() and os.environ.get("CI") and not session.exitstatus:
             self._terminal.write_line("The run fails, because CI leaves out nothing.", red=True)
             session.exitstatus = pytest.ExitCode.TESTS_FAILED

@@ -15,9 +15,8 @@ from multiprocessing.connection import Connection, Pipe, wait
 import pytest
 
 from tests.runner import cpu_time, enclosure, recording
-from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
+from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, in_first_tier, next_turn
 
-_FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # How long tests may take to clean up after Ctrl-C.
 _TEARDOWN_SECONDS = 30.0
 
@@ -29,10 +28,6 @@ Finished = Callable[[pytest.Item, Reports], None]
 def file_of(item: pytest.Item) -> str:
     """Returns the path of a test's file within the checkout."""
     return item.nodeid.partition("::")[0]
-
-
-def in_first_tier(item: pytest.Item) -> bool:
-    return item.nodeid.startswith(_FIRST_TIER)
 
 
 class _Sender:
@@ -92,7 +87,7 @@ class _Worker:
         self.unfinished, self.turn = deque(items), turn
         self.pipe, far_end = Pipe(duplex=False)
         online = items[0].get_closest_marker("online") is not None
-        namespaces = not online and not in_first_tier(items[0]) and enclosure.has_namespaces()
+        namespaces = not online and not in_first_tier(file_of(items[0])) and enclosure.has_namespaces()
         with far_end:
             self.pid = enclosure.start(lambda: _work(items, far_end, namespaces), namespaces=namespaces)
 
@@ -122,11 +117,13 @@ def _crash(item: pytest.Item, status: int) -> Reports:
     return [pytest.TestReport(item.nodeid, item.location, {}, "failed", why, "call")]
 
 
-def run(files: Iterable[list[pytest.Item]], at_most: int, finished: Finished) -> None:
+def run(
+    files: Iterable[list[pytest.Item]], at_most: int, finished: Finished, *, in_order: bool = False
+) -> None:
     """Runs each list of tests in a new process, and calls `finished` after each test.
 
-    The long lists belong in front, and `pacing` decides when each starts. If a process dies, its current test
-    fails, and a new process takes the rest.
+    `pacing` decides when each starts, and whether it comes from the front or the back; with `in_order`, all come from
+    the front. If a process dies, its current test fails, and a new process takes the rest.
     """
     waiting = deque(files)
     running: dict[Connection, _Worker] = {}
@@ -138,7 +135,8 @@ def run(files: Iterable[list[pytest.Item]], at_most: int, finished: Finished) ->
                     [each.turn for each in running.values()], len(meter.cores), at_most, meter.take()
                 )
             ):
-                worker = _Worker(waiting.popleft() if turn is Turn.REGULAR else waiting.pop(), turn)
+                items = waiting.popleft() if in_order or turn is Turn.REGULAR else waiting.pop()
+                worker = _Worker(items, turn)
                 running[worker.pipe] = worker
             for pipe in wait(running, LOOK_SECONDS):
                 worker = running[pipe]

@@ -17,7 +17,7 @@ from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
 from tests.needs import needs_pod_network, require
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 POD = """
 apiVersion: v1

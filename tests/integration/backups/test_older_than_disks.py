@@ -2,8 +2,6 @@
 
 import shutil
 
-import pytest
-
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.versions import FAILURE, FOUND
@@ -11,8 +9,6 @@ from tests.conformance.claims import claim, user
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_volume_copies import Database
-
-pytestmark = pytest.mark.long
 
 
 async def test_a_backup_older_than_a_move_a_snapshot_a_creation_and_a_deletion(tmp_path):

@@ -18,7 +18,7 @@ from tests.waiting import DEADLINE_SECONDS
 
 expect.set_options(timeout=DEADLINE_SECONDS * 1000)
 # The tests of a file share their cluster and their browser, and so their event loop.
-MARKS = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long, needs("chromium")]
+MARKS = [pytest.mark.asyncio(loop_scope="module"), needs("chromium")]
 WIDE, NARROW = {"width": 1360, "height": 860}, {"width": 360, "height": 740}
 # Chromium logs each refused request and each broken socket, which the page handles.
 _HANDLED = ("Failed to load resource", "WebSocket connection to")

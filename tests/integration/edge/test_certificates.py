@@ -21,7 +21,7 @@ from tests.needs import needs
 from tests.unit.control.edge.leader import ingress
 from tests.waiting import until
 
-pytestmark = [needs("haproxy", "curl"), pytest.mark.long, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [needs("haproxy", "curl"), pytest.mark.asyncio(loop_scope="module")]
 WEB = "web.example.org"
 ISSUED = "Issued certificate serial"
 

@@ -14,7 +14,7 @@ from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 from tests.waiting import until
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 INVENTORY = f"""
 master:

@@ -10,7 +10,7 @@ from tests.integration.fleet.machines import Machines
 from tests.integration.laptops.systems import MACOS
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 DATABASE = """
 apiVersion: apps/v1

@@ -11,7 +11,7 @@ from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 PODS = "orchestra get pods --no-headers -o custom-columns=:.metadata.uid,:.status.containerStatuses[0].restartCount"
 

@@ -15,7 +15,7 @@ from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
 from tests.needs import needs_root
 
-pytestmark = [needs_root, pytest.mark.long]
+pytestmark = needs_root
 
 # Makes `orchestra linger` wait for a line, and then start a child as agents do.
 LINGERS = """

@@ -8,7 +8,7 @@ from tests.integration.fleet.laptop import ROOT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 
 async def test_six_machines_in_ten_minutes(tmp_path):

@@ -8,7 +8,7 @@ from tests.integration.fleet.wheels import wheel_of
 from tests.integration.laptops.systems import WINDOWS
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 
 async def test_a_small_fleet_and_its_refusals(tmp_path):

@@ -14,7 +14,7 @@ from tests.integration.fleet.machines import Machines
 from tests.integration.netns_cluster import until
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 PI1, PI2 = Host("pi1"), Host("pi2")
 AWKWARD = "a 'b' \"c\" $d `e` !f \\n\\c %s\nä1 "

@@ -22,7 +22,7 @@ from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 from tests.waiting import until
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 PAGE = (Path(__file__).parents[3] / "docs/tutorial.md").read_text()
 # The parts of an output that differ between runs: pods' names, digests, sizes, versions, and times.

@@ -18,7 +18,7 @@ from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs, needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long, needs_pod_network, needs("busybox")]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network, needs("busybox")]
 
 HERE = Path(__file__).parent
 # It holds a few MiB, which k9s is to show.

@@ -27,7 +27,7 @@ from tests.integration.kubernetes.real_kubernetes import PAUSE, real_kubernetes,
 from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until
 
-pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [needs_pod_network, pytest.mark.asyncio(loop_scope="module")]
 
 SERVE = "trap 'exit 0' TERM; httpd -p 8080 -h /www; echo one; echo two; sleep 1d & wait"
 # This story changes the node, so it runs after the others.

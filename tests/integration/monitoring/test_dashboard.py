@@ -21,7 +21,6 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.long,
     needs_pod_network,
     needs("prometheus", "kubectl"),
 ]

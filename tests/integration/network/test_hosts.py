@@ -13,7 +13,7 @@ from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import NetnsCluster, until
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 # So many draws miss one of three pods once in 10^10 runs.
 MANY = 60

@@ -1,13 +1,11 @@
 """A node on a machine where other programs take away or change what the agent has set up."""
 
-import pytest
-
 from tests.conformance.networking import becomes
 from tests.integration.network.test_hosts import DUAL, Hosts
 from tests.integration.network.test_paths import start
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 DAMAGES = (
     "ip link set $POD down; ip link set $POD up",

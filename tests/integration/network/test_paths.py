@@ -8,7 +8,7 @@ from tests.integration.netns_cluster import until
 from tests.integration.network.test_hosts import Hosts
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 CLOUD = "ip daddr 10.0.0.0/8 ip daddr != 10.77.0.0/24 drop; ip6 daddr fd00::/8 ip6 daddr != fd77::/64 drop;"
 NO_TUNNEL = "udp dport 4789 drop;"

@@ -8,8 +8,6 @@ import socket
 import sys
 import threading
 
-import pytest
-
 from orchestra_agent.network import nftables
 from tests.conformance.netexec import dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
@@ -18,7 +16,7 @@ from tests.integration.netns_cluster import ORCHESTRA, until
 from tests.integration.network.test_hosts import Hosts
 from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.long]
+pytestmark = needs_pod_network
 
 OUTSIDE = "10.77.0.1"
 SEND = """

@@ -4,11 +4,7 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from tests.waiting import DEADLINE_SECONDS
-
-pytestmark = pytest.mark.long
 
 # Seeds of every version's own.
 DRAWN = 40
