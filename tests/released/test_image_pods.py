@@ -12,7 +12,7 @@ from tests.released.site import ROOT, Site
 from tests.released.versions import live_versions, old_code
 from tests.waiting import until
 
-pytestmark = [needs_root, pytest.mark.long]
+pytestmark = needs_root
 
 MASTER = "127.84.0.1:7170"
 OBJECTS = """

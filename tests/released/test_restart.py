@@ -26,8 +26,6 @@ from tests.released.stored import KEYS, Objects, kinds, lost, objects, released_
 from tests.released.versions import is_at_least, live_versions
 from tests.waiting import until
 
-pytestmark = pytest.mark.long
-
 # What changes when masters and their node come back: it says so, and its containers are started once more.
 # Services get their cluster IPs.
 MOVES = {

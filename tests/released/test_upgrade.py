@@ -18,7 +18,7 @@ from tests.released.site import ROOT, Site
 from tests.released.versions import RELEASED, is_at_least, live_versions, old_code
 from tests.waiting import until
 
-pytestmark = [needs_root, pytest.mark.long]
+pytestmark = needs_root
 FIRST, SECOND = "127.84.0.11", "127.84.0.12"
 # A template whose pods' request follows from their limit.
 LIMITED = """
