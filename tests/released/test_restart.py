@@ -74,7 +74,7 @@ def check_objects(before: Objects, now: Objects) -> None:
     for key, each in before.items():
         assert now[key]["metadata"]["uid"] == each["metadata"]["uid"], key
         if key[0] in MOVES:
-            assert not list(lost(each["spec"], now[key]["spec"])), key
+            assert not list(lost(each.get("spec", {}), now[key].get("spec", {}))), key
         elif key != RENEWED:
             assert not list(lost(each, now[key])), key
 
