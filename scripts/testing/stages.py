@@ -16,6 +16,8 @@ from scripts.programs import DEBIAN, FOR_TESTS, ROOT
 
 _SEEDS = {"group": 1000, "cluster": 200}
 _SEEDS_PER_STEP = {"group": 200, "cluster": 25}
+# The default run plays each scripted scenario of tests/simulation with seed 1.
+_SCENARIO_SEEDS = "2..3"
 _FUZZ_SECONDS = 60
 # The areas of the conformance suite that get a step of their own. One more step has all other specs.
 _CONFORMANCE_AREAS = ("sig-api-machinery", "sig-apps", "sig-node", "sig-storage")
@@ -69,6 +71,7 @@ def all_stages() -> list[Stage]:
     return [
         pytest_stage("tests", "./scripts/test"),
         pytest_stage("exhaustive", "./scripts/test tests --exhaustive -m exhaustive"),
+        pytest_stage("scenarios", f"ORCHESTRA_TEST_SEEDS={_SCENARIO_SEEDS} ./scripts/test tests/simulation"),
         *(Stage(f"simulate-{world}", _simulation_steps(world), summarize_seeds) for world in _SEEDS),
         pytest_stage(
             "cert-manager",

@@ -5,16 +5,18 @@ from typing import Any
 
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
 from orchestra.pb import apps, core
+from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.rollouts import is_current
 from tests.simulation.cluster.state import is_active, is_ready
 from tests.simulation.cluster.world import World, simulate
 
 Story = Callable[[World], Coroutine[Any, Any, None]]
+SEEDS = seeds()
 
 
-def play(story: Story, *, seeds: range = range(1, 3), **options: Any) -> None:
-    """Runs a scenario in several worlds with different delays."""
+def play(story: Story, *, seeds: range = SEEDS, **options: Any) -> None:
+    """Runs a scenario once for each seed, which decides the delays of its world."""
     for seed in seeds:
         simulate(seed, story, **options)
 

@@ -6,12 +6,13 @@ from orchestra.control.controllers.plans import daemons
 from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
 from orchestra.objects.kinds import DAEMON_SET, POD
 from orchestra.pb import meta
+from tests.seeds import seeds
 from tests.simulation.cluster.daemons import daemon_set, settled, update, updates_under_faults
 from tests.simulation.cluster.scenes import pods, ready, wants
 from tests.simulation.cluster.world import Failed, World, simulate
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", seeds())
 def test_updates_under_faults(seed: int) -> None:
     simulate(seed, updates_under_faults, masters=3, skewed=True)
 

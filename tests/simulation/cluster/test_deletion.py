@@ -87,4 +87,4 @@ def test_an_idle_cluster_writes_nothing_but_expired_events() -> None:
         leases = master.member.machine.leases
         assert not leases, "what was told an hour ago is forgotten"
 
-    play(story, seeds=range(1, 2))
+    play(story)

@@ -124,7 +124,7 @@ def test_a_node_that_misses_a_follower_says_so_when_it_is_asked_and_until_that_i
         await world.sleep(7.0)
         assert not detours(world)
 
-    play(story, masters=3, seeds=range(1, 2))
+    play(story, masters=3)
 
 
 def test_a_leader_that_no_node_reaches_hands_over_once() -> None:
@@ -151,7 +151,7 @@ def test_the_lead_stays_where_it_is_when_all_nodes_are_off() -> None:
         await world.sleep(30.0)
         assert len(world.masters.leaders) == terms
 
-    play(story, masters=3, seeds=range(1, 2))
+    play(story, masters=3)
 
 
 @pytest.mark.parametrize("fault", ["slow_share", "full", "hangs"])
@@ -168,4 +168,4 @@ def test_no_node_is_lost_over_the_masters_disks(fault: str) -> None:
         assert (leader(world) is first) == (fault == "slow_share")
         world.masters.heal()
 
-    play(story, masters=3, seeds=range(1, 2))
+    play(story, masters=3)

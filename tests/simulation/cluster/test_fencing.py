@@ -5,6 +5,7 @@ import pytest
 from orchestra.control.agents.pace import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
+from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import pods, ready, wants
 from tests.simulation.cluster.state import Violation
@@ -78,7 +79,7 @@ async def singles(world: World, *, fenced: bool) -> None:
 
 
 @pytest.mark.parametrize("masters", [1, 3])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", seeds())
 def test_a_fenced_pod_never_runs_twice(masters: int, seed: int) -> None:
     simulate(seed, lambda world: singles(world, fenced=True), masters=masters, skewed=True, settings=SETTINGS)
 

@@ -16,6 +16,7 @@ from orchestra.objects.times import parse_time
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core, meta
 from orchestra.store.objects.series import PodSeries
+from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.scenes import pods, ready, wants
@@ -135,7 +136,7 @@ async def failovers(world: World) -> None:
     assert ledger.times == list(range(ledger.times[0], ledger.times[-1] + 1, 5)), "a time was left out"
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds())
 def test_every_pod_is_counted_once_under_faults(seed: int) -> None:
     simulate(seed, turbulence, masters=3, nodes=3, skewed=True)
 

@@ -48,7 +48,7 @@ def test_loads_reach_each_leader_and_end_with_their_node() -> None:
         await world.nodes["n2"].lose_power(silently=False)
         await world.until(wants(lambda: _cpu(loads, lost) == {None}, "still measured"), 0.2)
 
-    play(story, seeds=range(1, 2))
+    play(story)
 
 
 def test_load_that_moves_between_pods_is_never_counted_twice() -> None:
@@ -76,4 +76,4 @@ def test_load_that_moves_between_pods_is_never_counted_twice() -> None:
             loads.follow("web", every if uid == uids[3] else every[:3])
             assert await highest_sum(21) == pytest.approx(600, rel=0.05)
 
-    play(story, seeds=range(1, 2))
+    play(story)

@@ -18,8 +18,6 @@ from tests.simulation.cluster.scenes import play, pods, ready, wants
 from tests.simulation.cluster.state import Violation, is_evicted
 from tests.simulation.cluster.world import World
 
-ONE_SEED = range(1, 2)
-
 
 class Scene:
     """Machines that always ask for a reboot, and a Deployment that must keep `least` ready pods."""
@@ -95,7 +93,7 @@ def test_reboots_outlast_their_leader_and_wait_for_it() -> None:
         await scene.done(3)
         assert [node.metadata.name for node in world.state.of(NODE) if node.spec.unschedulable] == ["n3"]
 
-    play(story, seeds=ONE_SEED, masters=3, nodes=3)
+    play(story, masters=3, nodes=3)
 
 
 def test_machines_that_ask_reboot_once_and_the_last_ready_pod_stays() -> None:
@@ -110,7 +108,7 @@ def test_machines_that_ask_reboot_once_and_the_last_ready_pod_stays() -> None:
         await world.converge()
         await world.stay_quiet(70)
 
-    play(story, seeds=ONE_SEED, nodes=2)
+    play(story, nodes=2)
 
 
 def test_pods_return_to_a_machine_that_was_away() -> None:
@@ -127,4 +125,4 @@ def test_pods_return_to_a_machine_that_was_away() -> None:
         assert scene.evictions == 2
         await world.stay_quiet(30)
 
-    play(story, seeds=ONE_SEED, nodes=3)
+    play(story, nodes=3)

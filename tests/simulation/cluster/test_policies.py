@@ -14,6 +14,7 @@ from orchestra.store.objects.admission import policies
 from orchestra.store.objects.claims import NO_CLAIMS
 from tests.conformance.place import message
 from tests.conformance.policies import budget, quota
+from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.scenes import pods, ready, wants
@@ -141,7 +142,7 @@ async def drains_and_creates(world: World) -> None:
 play = partial(simulate, story=drains_and_creates, masters=3, nodes=3)
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", seeds())
 def test_budgets_and_quotas_hold(seed: int) -> None:
     play(seed)
 

@@ -124,13 +124,13 @@ async def callers_at_the_brink(world: World) -> None:
 
 
 def test_no_connection_breaks_while_a_workload_sleeps_and_wakes() -> None:
-    play(callers_at_the_brink, seeds=range(1, 2), masters=3)
+    play(callers_at_the_brink, masters=3)
 
 
 def test_nor_does_one_while_changes_reach_the_agents_in_paced_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rounds, "AT_ONCE", 1)
     monkeypatch.setattr(rounds, "AGENT_SECONDS", 0.05)
-    play(callers_at_the_brink, seeds=range(1, 2), masters=3)
+    play(callers_at_the_brink, masters=3)
 
 
 def test_the_story_finds_a_plan_that_asks_only_once(monkeypatch: pytest.MonkeyPatch) -> None:

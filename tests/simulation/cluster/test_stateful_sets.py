@@ -7,6 +7,7 @@ import pytest
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import meta
+from tests.seeds import seeds
 from tests.simulation.cluster.pods import ModelPod
 from tests.simulation.cluster.scenes import ready, wants
 from tests.simulation.cluster.stateful_sets import forbid_twins, missing, running, stateful_set, turbulence
@@ -15,7 +16,7 @@ from tests.simulation.cluster.world import World, simulate
 SETTINGS = ControllerSettings(node_lease_ms=6_000)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds())
 def test_sets_converge_after_faults(seed: int) -> None:
     simulate(seed, turbulence, masters=3, skewed=True, settings=SETTINGS)
 

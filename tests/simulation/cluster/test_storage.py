@@ -6,11 +6,12 @@ from typing import Any
 import pytest
 
 from orchestra.control.controllers.plans import claims, reclaiming
+from tests.seeds import seeds
 from tests.simulation.cluster.storage import story
 from tests.simulation.cluster.world import Failed, simulate
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", seeds())
 def test_data_stays(seed: int) -> None:
     simulate(seed, story, masters=3, nodes=3, skewed=True)
 

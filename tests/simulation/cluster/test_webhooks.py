@@ -11,7 +11,6 @@ from tests.webhook_servers import EVERYTHING, Servers, configuration, dead, deny
 
 GRACE_SECONDS = ControllerSettings().node_eviction_grace_ms / 1000
 SLOW = {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["web"]}]}
-ONE_WORLD = range(1, 2)
 
 
 async def _install(world: World, handler, *rules, **more) -> Servers:
@@ -56,7 +55,7 @@ def test_each_writer_has_its_name_in_kubernetes() -> None:
         await world.stay_quiet(60.0)
         assert not servers.calls
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +84,7 @@ def test_workloads_behind_a_bad_webhook_hold_up_no_other(resources: str, handler
         await _remove(world)
         await world.converge(60.0)
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 @pytest.mark.parametrize(("handler", "wanted"), [(dead, 1), (hang, 1), (deny, 0)])
@@ -97,7 +96,7 @@ def test_only_a_denial_keeps_the_pods_beside_a_webhook_from_becoming_ready(handl
         assert ready(world, "web") == wanted
         await _remove(world)
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 def test_a_controller_goes_on_soon_after_a_dead_webhook_is_removed() -> None:
@@ -109,7 +108,7 @@ def test_a_controller_goes_on_soon_after_a_dead_webhook_is_removed() -> None:
         await _remove(world)
         await world.until(wants(lambda: all(ready(world, f"web{it}") for it in range(8)), "no pods"), 11.0)
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 def test_a_lost_node_keeps_the_last_pod_of_a_webhook_that_has_to_admit_it() -> None:
@@ -130,7 +129,7 @@ def test_a_lost_node_keeps_the_last_pod_of_a_webhook_that_has_to_admit_it() -> N
             mend() if mend else await _remove(world)
             await world.until(wants(lambda: ready(world, "hooks") == 1, "not back"), 15.0)
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 def test_a_refused_controller_says_so_and_backs_off() -> None:
@@ -143,7 +142,7 @@ def test_a_refused_controller_says_so_and_backs_off() -> None:
         assert (said.reason, "denied the request: no" in said.message) == ("FailedCreate", True)
         assert any(each.reason == "FailedCreate" for each in world.state.of(EVENT))
 
-    play(story, seeds=ONE_WORLD)
+    play(story)
 
 
 @pytest.mark.parametrize("handler", [hang, dead])
@@ -177,4 +176,4 @@ def test_a_webhook_for_everything_delays_no_failover(handler) -> None:
         await _remove(world)
         await world.converge(120.0)
 
-    play(story, seeds=ONE_WORLD, masters=3)
+    play(story, masters=3)

@@ -2,13 +2,12 @@
 
 import pytest
 
+from tests.seeds import seeds
 from tests.simulation.group import io
 from tests.simulation.group.distance import far_leader
 
-SEEDS = (1, 2)
 
-
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds())
 def test_a_leader_that_is_far_away_answers_and_hands_over_once(seed: int) -> None:
     found = far_leader(seed, way_seconds=0.1, seconds=30.0)
     assert found.failed == []
@@ -21,13 +20,13 @@ def test_a_leader_that_is_far_away_answers_and_hands_over_once(seed: int) -> Non
     assert sorted(found.reads)[len(found.reads) // 2] < 0.05
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds())
 def test_where_all_are_equally_far_nobody_hands_over(seed: int) -> None:
     found = far_leader(seed, way_seconds=0.05, seconds=25.0, everyone=True)
     assert (found.failed, len(found.led)) == ([], 1)
 
 
-@pytest.mark.parametrize("seed", [2, 3])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_slow_disks_do_not_count_as_distance(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Each sync takes up to 0.3 s. One that takes longer than the election timeout would start an election.
     monkeypatch.setattr(io, "SLOW_SECONDS", io.USUAL_SECONDS)

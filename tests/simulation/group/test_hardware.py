@@ -14,6 +14,7 @@ from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.replication.conditions import DISK_FULL, DISK_HANGS, SLOW_DISK
 from orchestra.store.replication.member import Member
+from tests.seeds import seeds
 from tests.simulation.group.failover import quiet, world_of
 from tests.simulation.group.node import Node
 from tests.simulation.group.world import World
@@ -21,7 +22,6 @@ from tests.simulation.group.world import World
 Scene = Callable[[World], Coroutine[Any, Any, None]]
 Request = Callable[[Member], Awaitable[object]]
 
-SEEDS = (1, 2, 3)
 # A request that needs no disk is answered by then, and so is one that only waits for a hand-over.
 PROMPT_SECONDS = 0.5
 
@@ -79,7 +79,7 @@ def all_served(callers: list[Caller], within: float) -> None:
         assert caller.longest < within
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("share", [0.1, 1.0])
 def test_slow_disks_make_writes_slow_and_nothing_else(seed: int, share: float) -> None:
     async def scene(world: World) -> None:
@@ -117,7 +117,7 @@ def test_one_slow_disk_of_three_delays_no_write(leads: bool) -> None:
     play(scene, 1)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize(("voters", "fast"), [(3, 0), (3, 1), (5, 0), (5, 2)])
 def test_an_election_ends_although_every_sync_outlasts_its_timeout(seed: int, voters: int, fast: int) -> None:
     async def scene(world: World) -> None:
@@ -130,7 +130,7 @@ def test_an_election_ends_although_every_sync_outlasts_its_timeout(seed: int, vo
     play(scene, seed, voters)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("leads", [True, False])
 @pytest.mark.parametrize(("fault", "reason"), [("full", DISK_FULL), ("hangs", DISK_HANGS)])
 def test_a_member_whose_disk_takes_nothing_does_not_lead_and_still_serves(

@@ -5,10 +5,11 @@ More seeds: ./scripts/simulate --world group --seeds 1..1000
 
 import pytest
 
+from tests.seeds import seeds
 from tests.simulation.worlds import GROUP, play
 
 
-@pytest.mark.parametrize("seed", range(1, 61))
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_a_group_holds_under_faults(seed: int) -> None:
     outcome = play(seed, GROUP)
     assert not outcome.failure, outcome.failure

@@ -4,7 +4,6 @@ ORCHESTRA_TEST_SEEDS=100..300 tries other seeds. Each has 60 cases and takes abo
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Iterable, Iterator
 
 import pytest
@@ -16,9 +15,9 @@ from tests.integration.kubernetes.scheduling.cases import REQUIRED, history
 from tests.integration.kubernetes.scheduling.ours import Ours, Seen, created, decoded
 from tests.integration.kubernetes.scheduling.real_scheduler import real_scheduler
 from tests.needs import needs
+from tests.seeds import seeds
 
-_FIRST, _, _LAST = os.environ.get("ORCHESTRA_TEST_SEEDS", "0..11").partition("..")
-SEEDS = range(int(_FIRST), int(_LAST or _FIRST) + 1)
+SEEDS = seeds(0, 11)
 
 pytestmark = [needs("kubectl", "kube-apiserver", "etcd"), pytest.mark.timeout(600 + 10 * len(SEEDS))]
 
