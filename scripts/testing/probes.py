@@ -18,18 +18,22 @@ HITS_FILE = "build/probes/hits"
 HITS_OF_TESTS = "build/probes/tests"
 
 # This runs at the top of each module. It needs nothing of ours, because some modules also run as scripts on other
-# hosts, and it leaves no module imported, because tests check what the spawner imports. A process that cannot open
+# hosts, and it leaves no module imported and no file open, because tests check both. A process that cannot open
 # the file, such as one in a container, records nothing.
 _PRELUDE = """
 def __open_hits__():
-    import builtins, sys
+    import builtins, posix, sys
     if hasattr(builtins, {name!r}):
         return
     imported = "mmap" in sys.modules
     try:
         import mmap
         with open({path!r}, "r+b") as file:
+            # mmap keeps a duplicate of the descriptor, which gets the lowest free number.
+            duplicate = posix.dup(file.fileno())
+            posix.close(duplicate)
             builtins.{name} = mmap.mmap(file.fileno(), 0)
+            posix.close(duplicate)
     except (ImportError, OSError):
         builtins.{name} = dict()
     if not imported:
