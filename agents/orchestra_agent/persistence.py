@@ -4,10 +4,10 @@ With the store, a node that boots without a master runs its pods and serves its 
 """
 
 import asyncio
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.life.configs import Configs
 from orchestra_agent.life.unknown_exits import REBOOTED, SPAWNER_LOST

@@ -1,9 +1,10 @@
 """The settings of an agent."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.security.auth.tokens import JoinString
 from orchestra_agent.life.plans import BackoffPlan

@@ -3,11 +3,11 @@
 import asyncio
 import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra_agent import node_shutdown
 from orchestra_agent.link.death_notice import DeathNoticeUpdater
 from orchestra_agent.link.session import MasterSession

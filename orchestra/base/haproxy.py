@@ -4,10 +4,10 @@ import os
 import re
 import shutil
 import subprocess
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.base.systems import cache_folder
 
 OLDEST: Final = (2, 4)

@@ -1,11 +1,11 @@
 """The client's end of a Streams call: bytes to and from a command, a container or a port of a pod."""
 
 import asyncio
-from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.records import dataclass
 from orchestra.client.connection import Connection
 from orchestra.client.streams import Stream
 from orchestra.pb import streams_v1_pb2 as streams

@@ -1,10 +1,10 @@
 """Types of the client's arguments and results."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Literal
 
 from orchestra.base.errors import NotFound
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind, kind_named
 
 EventType = Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]

@@ -1,10 +1,11 @@
 """The settings of a master, and the addresses derived from them."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from orchestra.base.records import dataclass
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges

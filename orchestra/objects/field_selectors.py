@@ -1,13 +1,13 @@
 """Field selectors: `spec.nodeName=n1,status.phase!=Running`. Any field with one value can be selected."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects.codec.encode import value_to_json
 from orchestra.objects.codec.schema import Field, Shape, schema_of
 from orchestra.objects.codec.suggestions import nearest

@@ -6,10 +6,11 @@ Works on bytes, from a file, standard input or the network.
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any
 
 from orchestra.base.errors import Violation
+from orchestra.base.records import dataclass
 from orchestra.objects import kinds
 from orchestra.objects.codec import FieldProblem, decode, decode_manifest, render_path
 from orchestra.objects.codec.problems import MapKey

@@ -5,9 +5,10 @@ no request becomes 0.
 """
 
 import re
-from dataclasses import dataclass
 from functools import lru_cache, total_ordering
 from typing import Final
+
+from orchestra.base.records import dataclass
 
 NANO: Final = 1_000_000_000
 MILLI_IN_NANOS: Final = 1_000_000

@@ -5,13 +5,14 @@ every shift of a clock is treated alike, whatever its hour and its size.
 """
 
 import re
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from fractions import Fraction
 from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
+
+from orchestra.base.records import dataclass
 
 _NAMED = {
     "@yearly": "0 0 1 1 *",

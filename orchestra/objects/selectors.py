@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name
 from orchestra.pb import meta

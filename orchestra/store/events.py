@@ -8,7 +8,6 @@ tools/record/events_cache.go.
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass
 from itertools import islice
 from typing import Literal, NamedTuple, Protocol
 
@@ -16,6 +15,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.slices import give_way
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import ApiObject, api_version_of, kind_of

@@ -1,10 +1,10 @@
 """Finds the endpoints of the proxy's backends, by the rules of the kernel's maps. Pure."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import ip_address
 
+from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.edge.haproxy.wanted import Address, ServicePort

@@ -2,10 +2,10 @@
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.haproxy import HAProxy as Program
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID, RELAY, SOURCE, proxy_name
 from orchestra.pb import core
 

@@ -1,10 +1,11 @@
 """The interface through which a pod's worker and the rest of the agent use the node's images. Pure."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 
 # Kubernetes' reasons for a container that waits.
 PULL_ERROR: Final = "ErrImagePull"

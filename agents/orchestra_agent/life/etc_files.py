@@ -4,9 +4,10 @@ Source: the kubelet's managed hosts file and its resolv.conf of dnsPolicy and dn
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from orchestra.base.addresses import host_port, is_loopback
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.dns import (
     DOMAIN_MAX,
     NAMESERVERS_MAX,

@@ -1,9 +1,9 @@
 """Events: the input of a pod's state machine. Times are nanoseconds of the wall clock."""
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra_agent.life.plans import ContainerPlan, Probe
 
 # The reason of a PodFailed when the node evicts the pod.

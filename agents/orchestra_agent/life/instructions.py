@@ -1,8 +1,8 @@
 """Instructions: the output of a pod's state machine, which the pod's worker carries out."""
 
-from dataclasses import dataclass
 from typing import TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra_agent.life.events import Timer
 
 

@@ -1,9 +1,10 @@
 """Plans: the parts of a Pod's spec that its state machine works with. Durations are nanoseconds."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_proxy

@@ -6,8 +6,9 @@ Source: Kubernetes' KEP 1287 and pkg/kubelet/allocation.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.pb import core
 from orchestra_agent.life.resources import container_limits, limits_of_pod

@@ -1,9 +1,9 @@
 """The state of a pod and its containers, written by the state machines and read by the rest of the agent."""
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra_agent.life.events import CONFIG_ERROR
 from orchestra_agent.life.plans import NS, ContainerPlan, PodPlan, Probe

@@ -1,8 +1,8 @@
 """Builds a pod's PodStatus from its state."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS

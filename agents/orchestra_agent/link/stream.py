@@ -7,11 +7,12 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final, TypeVar
 
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.link.handler import SessionHandler
 from orchestra_agent.link.masters import Masters

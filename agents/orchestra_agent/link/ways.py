@@ -7,7 +7,7 @@ connection before the keep-alive ends it, and keeps it open until the leader has
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -18,6 +18,7 @@ from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.link.masters import Masters
 

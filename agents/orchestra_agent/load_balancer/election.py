@@ -8,10 +8,11 @@ A holder that sends but receives nothing cannot tell that from a quiet link. So 
 a candidate that hears of one sends a frame. If the silence grows all the same, the holder's claims are void.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from hashlib import blake2b
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra_agent.load_balancer.blocks import Blocks, add, common, without
 
 INTERVAL_MS: Final = 200

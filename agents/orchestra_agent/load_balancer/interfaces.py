@@ -1,9 +1,9 @@
 """Finds the interface on which neighbours ask for an address."""
 
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Self
 
+from orchestra.base.records import dataclass
 from orchestra_agent.kernel import rtnetlink
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.kernel.rtnetlink import Link

@@ -4,9 +4,9 @@ Source: RFC 826 and RFC 5227 (ARP), RFC 4861 (NDP), RFC 2464 (IPv6 over Ethernet
 """
 
 import struct
-from dataclasses import dataclass
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra_agent.kernel.ip import checksum
 from orchestra_agent.load_balancer.blocks import Blocks
 from orchestra_agent.load_balancer.election import Advertisement

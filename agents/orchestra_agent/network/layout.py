@@ -1,11 +1,11 @@
 """The names and address ranges of one node's pod network. Pure."""
 
 import zlib
-from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import ip_network
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.network.proxy_source import proxy_address
 from orchestra_agent.kernel.ip import Ip, Range
 

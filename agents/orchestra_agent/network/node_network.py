@@ -5,12 +5,13 @@ Devices, routes and rules live in the kernel, so they keep working while the age
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

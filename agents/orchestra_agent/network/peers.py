@@ -5,11 +5,12 @@ A node on the same network is reached directly, and any other through a VXLAN tu
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Ip, Range

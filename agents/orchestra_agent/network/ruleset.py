@@ -7,9 +7,10 @@ leaves, the last one takes its number.
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from orchestra.base.addresses import host_port
+from orchestra.base.records import dataclass
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.network.base_rules import (
     PROTOCOL_NAMES,

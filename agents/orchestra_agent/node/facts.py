@@ -2,11 +2,11 @@
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 import orchestra
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.base.versions import SHOWN_VERSION
 from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL

@@ -5,11 +5,12 @@ Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, 
 
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum
 from pathlib import Path
 
 from orchestra.base.errors import UsageError
+from orchestra.base.records import dataclass
 from orchestra.base.room import BYTES_THRESHOLD, INODES_THRESHOLD, share_of
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra_agent.node.facts import memory

@@ -1,8 +1,9 @@
 """Turns two readings of the pods' total usage into their rates. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.runtime.contract import Usage

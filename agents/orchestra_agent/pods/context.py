@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Protocol
 
 from orchestra.base.clock import Clock
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

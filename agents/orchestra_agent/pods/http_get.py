@@ -10,11 +10,11 @@ import re
 import socket
 import ssl
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra_agent.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10

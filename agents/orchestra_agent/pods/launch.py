@@ -2,10 +2,11 @@
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 
 from orchestra.base import pod_account
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core

@@ -4,9 +4,10 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.images import logins_of
 from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core

@@ -5,11 +5,11 @@ The outcomes go back to the machine as events, through the worker's mailbox.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass
 from typing import Any, assert_never
 
 from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.fencing import at_most_one
 from orchestra.objects.pods.readiness import gates_of, is_doubted, is_ready
 from orchestra.objects.pods.references import config_references

@@ -1,10 +1,10 @@
 """The policies and groups that the masters have sent, and the pods that each policy selects. Pure."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.objects.traffic.ends import PortName, named_ports
 from orchestra.objects.traffic.indexes import SelectorIndex

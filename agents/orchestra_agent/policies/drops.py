@@ -5,10 +5,11 @@ A flood costs a bounded amount of memory, and of writes to the masters' store.
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra_agent.network.base_rules import PROTOCOL_NAMES
 
 # A pod's reports name so many peers at a time, and so many ports of one peer. More than that is a scan.

@@ -1,9 +1,9 @@
 """The node's pods, each with the policies that select it. Pure."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import chain
 
+from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.policies.catalog import Catalog, Subject
 from orchestra_agent.policies.model import Wanted

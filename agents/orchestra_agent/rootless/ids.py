@@ -1,8 +1,9 @@
 """The user ids that an agent can use: the machine's, or the ids of its user namespace."""
 
 import os
-from dataclasses import dataclass
 from typing import Final
+
+from orchestra.base.records import dataclass
 
 
 @dataclass

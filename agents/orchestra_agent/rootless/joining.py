@@ -14,13 +14,13 @@ import subprocess
 import sys
 import time
 import zlib
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base import rootless
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.kernel import netns
 from orchestra_agent.node.data_dir import FILES_UMASK, NETWORK_FILE, locked

@@ -5,10 +5,11 @@ late message about one run is never taken for another's.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Protocol
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 
 # The name of the AppArmor profile that RuntimeDefault stands for.
 DEFAULT_APPARMOR = "orchestra-default"

@@ -9,10 +9,10 @@ import sys
 import time
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import orchestra
+from orchestra.base.records import dataclass
 from orchestra_agent.runtime import spawner
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner import process_tags

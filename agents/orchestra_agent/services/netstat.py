@@ -5,9 +5,9 @@ import ipaddress
 import os
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra_agent.runtime.spawner.process_tags import program_of
 
 # File in /proc/net, protocol, and the state of a listening socket in it.

@@ -4,9 +4,9 @@ Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from typing import NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.objects.workloads.sleeping import wakes
 from orchestra.pb import core, discovery
 

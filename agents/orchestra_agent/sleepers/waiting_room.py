@@ -1,8 +1,9 @@
 """The account of the packets that a node holds for sleeping Services, and their limits. Pure."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.objects.workloads.sleeping import HOLD_SECONDS
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.network.frontends import PROTOCOLS, Frontend

@@ -13,9 +13,9 @@ data_dir/pods/<namespace>_<name>_<uid>/ has
 
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.volumes import node_logs

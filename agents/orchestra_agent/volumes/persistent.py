@@ -7,9 +7,10 @@ import contextlib
 import os
 import stat
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import core, storage
 from orchestra_agent.life.configs import NotKnownYet

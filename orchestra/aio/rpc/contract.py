@@ -4,7 +4,7 @@ The names and rules are those of grpc.aio, except that every failure of a call i
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final, NoReturn, Protocol, Self
 
 from orchestra.aio.http2.grpc.metadata import COMPRESSED as COMPRESSED
@@ -12,6 +12,7 @@ from orchestra.aio.http2.grpc.status import Code as Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 
 # Keys are lower case. Values of keys that end in "-bin" are bytes, all others text.
 Metadata = tuple[tuple[str, str | bytes], ...]

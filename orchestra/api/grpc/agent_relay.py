@@ -10,7 +10,6 @@ master closes its own to the leader in an orderly way; one that just breaks says
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, in_batches
@@ -19,6 +18,7 @@ from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, STREAMS_PER_CONNECTION_M
 from orchestra.aio.rpc.metadata import HELD
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
+from orchestra.base.records import dataclass
 from orchestra.control.agents.pace import keepalive_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader

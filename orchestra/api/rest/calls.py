@@ -1,7 +1,6 @@
 """A route of the REST API, and one request as the route's handler sees it."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -17,6 +16,7 @@ from orchestra.api.rest.formats import Format, Type
 from orchestra.api.rest.status import invalid_options
 from orchestra.api.rest.targets import Target
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import Strategy, strategy_of

@@ -1,9 +1,10 @@
 """Judges paths, and puts the verdicts into words."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.cli.reach.paths import Path
 from orchestra.cli.reach.reading import Reading
 from orchestra.objects import intstr

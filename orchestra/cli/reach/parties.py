@@ -1,10 +1,11 @@
 """Finds what the words for a source and a destination name, and where a port of the destination leads."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from ipaddress import ip_address
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
+from orchestra.base.records import dataclass
 from orchestra.cli.pods.pod_arguments import object_named, selected_pods
 from orchestra.cli.reach.reading import Reading
 from orchestra.objects.kinds import (

@@ -4,12 +4,13 @@ Ends that no policy tells apart are judged once, so that two large workloads cos
 """
 
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from itertools import product
 from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.cli.reach.parties import Target
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
 from orchestra.objects.traffic.ends import DNS_END, End, Role, machine_end, node_ends

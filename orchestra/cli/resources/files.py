@@ -2,10 +2,11 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from orchestra.base.errors import Reported, UsageError
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
 from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_documents
 

@@ -1,9 +1,10 @@
 """`orchestra doctor` finds faults of this machine and of the cluster, and says how to mend each."""
 
 import os
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.records import dataclass
 from orchestra.base.systems import IS_LINUX, NAME, needs_linux
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag

@@ -1,10 +1,10 @@
 """`orchestra label` and `annotate` set and remove labels and annotations."""
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
+from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import (

@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
+from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import SELECTOR, Flag

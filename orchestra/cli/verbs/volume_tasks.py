@@ -6,10 +6,10 @@ The leading master does the work, so a task goes on when the command ends.
 import asyncio
 import secrets
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from orchestra.base.errors import Conflict, OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import until
 from orchestra.objects import volumes

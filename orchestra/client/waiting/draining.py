@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Final
 
@@ -19,6 +19,7 @@ from orchestra.base.errors import (
     TooManyRequests,
     Unavailable,
 )
+from orchestra.base.records import dataclass
 from orchestra.client.client import Client
 from orchestra.client.waiting.last_copies import last_copies
 from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader

@@ -8,9 +8,9 @@ which it was unlisted, or after WAIT_NS_MAX and the delay of a large cluster.
 import heapq
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import discovery
 

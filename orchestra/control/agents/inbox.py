@@ -1,13 +1,13 @@
 """Takes what agents send in their sessions to the parts of the leader that it concerns."""
 
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.events import record_events

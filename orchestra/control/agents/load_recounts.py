@@ -8,9 +8,10 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Hashable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent

@@ -3,10 +3,10 @@
 A ping and a heartbeat each cost about 0.1 ms, so those of a small cluster would take a core at 5,000 nodes.
 """
 
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
 

@@ -6,10 +6,10 @@ fields that agents read, and a changed EndpointSlice is a patch of its last stat
 
 import zlib
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from orchestra.aio.slices import give_way
+from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
 from orchestra.control.controllers.plans.endpoints import SERVICE_NAME_LABEL
 from orchestra.objects.workloads.sleeping import WAKES

@@ -1,12 +1,13 @@
 """The contract between controllers and their runner, and the context that controllers are made from."""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Protocol, TypeVar
 
 from orchestra.aio.slices import is_bulk_waiting
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.bursts import PodBursts
 from orchestra.control.controllers.liveness import Liveness

@@ -6,13 +6,14 @@ gathered for a while, because every slice that is written goes to every node.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Final
 
 from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.pace import Pace
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,

@@ -5,9 +5,10 @@ The hub of the agents' sessions writes it, and the node lifecycle controller sub
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 

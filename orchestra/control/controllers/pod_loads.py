@@ -5,10 +5,10 @@ the liveness of nodes, all this is only in the leader's memory.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.clock import Clock
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core

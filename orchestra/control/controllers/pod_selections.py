@@ -5,9 +5,10 @@ one group, and selectors are matched against groups. So a further pod of a templ
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TypeVar
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.labels import Labels, labels_of
 from orchestra.objects.selectors import NOTHING, Selector
 from orchestra.pb import core

@@ -1,10 +1,11 @@
 """The quota controller: counts what namespaces use of their ResourceQuotas."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from weakref import WeakSet
 
 from orchestra.aio.slices import in_slices, sliced
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,

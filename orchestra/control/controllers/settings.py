@@ -1,7 +1,6 @@
 """Settings of the controllers."""
 
-from dataclasses import dataclass
-
+from orchestra.base.records import dataclass
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS
 

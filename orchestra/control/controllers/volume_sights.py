@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cache, partial
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.plans.copies.model import Company, Seen, Trouble

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -11,6 +11,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.slices import sliced
 from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import ControllerContext, key_of
 from orchestra.control.controllers.writes import delete_options, unless_gone

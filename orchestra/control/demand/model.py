@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.nodes import UNSCHEDULABLE_TAINT
 from orchestra.control.demand.records import Record
 from orchestra.control.demand.shapes import Shape, shape_name

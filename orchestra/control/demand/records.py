@@ -6,10 +6,11 @@ since the epoch.
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from typing import Final
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.nodes import UNSCHEDULABLE_TAINT
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

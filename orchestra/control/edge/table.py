@@ -7,12 +7,13 @@ is a sort and a join.
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntEnum
 from operator import itemgetter
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
+from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.pb import routes_v1_pb2 as routes
 

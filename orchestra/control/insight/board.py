@@ -4,13 +4,13 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.loading import load
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.turns import aside_if
 from orchestra.base.errors import Unavailable
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.insight.cards import allocatable_of

@@ -7,9 +7,10 @@ go on indefinitely, so pods never move in circles.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.census import EACH_ZONE, Query, Tally
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.nodes import NodeView

@@ -1,9 +1,10 @@
 """Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.nodes import NodeView
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects import volumes

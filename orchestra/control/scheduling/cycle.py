@@ -5,11 +5,11 @@ It visits almost no node, because filters and scores give sets of nodes (`node_s
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.node_sets import NodeSet, members, union
 from orchestra.control.scheduling.nodes import NodeView
 from orchestra.control.scheduling.plugins import (

@@ -3,9 +3,9 @@
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from copy import copy
-from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.effort import Effort
 from orchestra.control.scheduling.node_sets import ChangeLog, Levels, NodeSet, toggle
 from orchestra.control.scheduling.shape import PodShape, Taint

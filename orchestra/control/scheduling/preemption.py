@@ -5,8 +5,8 @@ Source: Kubernetes, "Pod Priority and Preemption".
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, finish
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.node_sets import NodeSet

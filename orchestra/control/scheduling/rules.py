@@ -1,11 +1,12 @@
 """The rules by which a pod's place depends on other pods: affinity, anti-affinity and topology spread."""
 
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects.selectors import IN, NOTHING, Requirement, Selector, selector_from
 from orchestra.pb import core, meta
 

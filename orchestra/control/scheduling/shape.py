@@ -1,9 +1,10 @@
 """The shape of a pod: all that the scheduler reads of it, as one value that can be compared and hashed."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.excerpts import excerpt_of
 from orchestra.control.scheduling.rules import NO_RULES, Rules, rules_of
 from orchestra.objects.pods.images import images_of

@@ -1,10 +1,11 @@
 """Pods that fit no node, in groups of equal needs, and the decision when one of them is worth another try."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from heapq import heappop, heappush
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, without_neighbours

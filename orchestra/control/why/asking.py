@@ -1,10 +1,10 @@
 """Answers the question for some pods and workloads: reads the cluster, rehearses, measures and advises."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.answer import Answer, advise, examine
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.rehearsal import rehearse

@@ -3,11 +3,12 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Network, ip_address
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.firewalls import Firewall, firewalls_of
 
 # Architectures by the bytes of the field e_machine in an ELF header.

@@ -1,10 +1,11 @@
 """Defines Purpose, which says what a machine is meant to run and so what counts as a fault there."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import API_PORT, PEER_PORT
+from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, PROGRAMS
 
 

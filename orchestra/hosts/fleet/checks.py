@@ -7,10 +7,10 @@ import secrets
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.facts import Facts, parse_facts
 from orchestra.hosts.doctor.group import Path, Peer, blocked_findings, group_findings, paths_to_try

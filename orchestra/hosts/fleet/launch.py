@@ -1,10 +1,11 @@
 """Makes hosts what the inventory says: checks them, installs Orchestra, and lets them join."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet import checks, plans
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles

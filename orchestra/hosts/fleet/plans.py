@@ -2,13 +2,14 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final, NamedTuple
 
 from packaging.version import Version
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_and_port, host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
 

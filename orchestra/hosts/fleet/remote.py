@@ -4,12 +4,13 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from posixpath import basename
 from typing import Final
 
 from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.facts import Facts
 from orchestra.hosts.fleet import checks
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT

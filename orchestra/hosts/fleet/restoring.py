@@ -1,12 +1,12 @@
 """Begins a fleet's cluster from a backup, with its images and volumes."""
 
 import math
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.addresses import PEER_PORT, host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.services.layout import AGENT, MASTER

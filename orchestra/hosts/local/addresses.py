@@ -4,11 +4,11 @@ import json
 import random
 import socket
 from collections import deque
-from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 
 DEFAULT_PORT = 7070
 BLOCKS = 200

@@ -4,9 +4,10 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import PREFIXES
 
 LOG_TAIL_BYTES = 64 << 10

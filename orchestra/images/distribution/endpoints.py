@@ -2,10 +2,11 @@
 
 import base64
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import NamedTuple
 
 from orchestra.aio.rpc.contract import Tls
+from orchestra.base.records import dataclass
 
 
 class Login(NamedTuple):

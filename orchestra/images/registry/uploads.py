@@ -3,10 +3,10 @@
 import contextlib
 import time
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import TooManyRequests
+from orchestra.base.records import dataclass
 from orchestra.images.registry.disk import Disk, Draft
 from orchestra.images.registry.errors import Refusal
 

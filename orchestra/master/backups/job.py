@@ -7,10 +7,10 @@ import asyncio
 import contextlib
 import pickle
 import sys
-from dataclasses import dataclass
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import Location
 

@@ -5,9 +5,10 @@ Times are whole seconds since the epoch.
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime
 
+from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule
 
 SUFFIX = ".snapshot"

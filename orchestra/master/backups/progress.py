@@ -5,9 +5,10 @@ import json
 import re
 import secrets
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, Txn
 

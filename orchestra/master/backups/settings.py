@@ -1,8 +1,8 @@
 """When backups are taken, and where they go."""
 
-from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule
 
 

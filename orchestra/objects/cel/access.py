@@ -1,9 +1,9 @@
 """The variable `authorizer` of admission. An expression builds a question, and the caller answers it."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.types import object_type
 from orchestra.objects.cel.values import Opaque
 

@@ -1,9 +1,9 @@
 """Compiles expressions, and evaluates them within a budget."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import CALL_COST_MAX, WORK_PER_COST, Budget, Exhausted, Run
 from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget, located
 from orchestra.objects.cel.types import OPTIONAL_NAME, Type

@@ -5,9 +5,10 @@ bool, int, float, str, bytes, None, list and dict stand for themselves, so that 
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, ClassVar, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import Run
 from orchestra.objects.cel.errors import EvalError
 

@@ -2,13 +2,13 @@
 
 from base64 import b64decode
 from collections.abc import Callable
-from dataclasses import dataclass
 from json import JSONEncoder
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest, Violation
+from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.json_schema import SchemaReader

@@ -1,9 +1,9 @@
 """Mistakes in JSON values: their paths and how messages show the values."""
 
-from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from orchestra.base.errors import Violation
+from orchestra.base.records import dataclass
 
 INVALID: Final = "FieldValueInvalid"
 TYPE_INVALID: Final = "FieldValueTypeInvalid"

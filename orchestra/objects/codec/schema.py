@@ -1,7 +1,6 @@
 """Describes each message type's JSON form, from its descriptor and the (k8s) options of its fields."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
@@ -9,6 +8,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from orchestra.base.records import dataclass
 from orchestra.pb import meta, options_pb2
 
 

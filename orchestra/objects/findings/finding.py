@@ -1,7 +1,8 @@
 """Defines Finding, in which every check of the doctor reports a fault and how to mend it."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+
+from orchestra.base.records import dataclass
 
 _NAMES_MAX = 4
 

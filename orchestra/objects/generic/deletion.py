@@ -4,9 +4,8 @@
 and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
 """
 
-from dataclasses import dataclass
-
 from orchestra.base.errors import BadRequest, PreconditionFailed
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of

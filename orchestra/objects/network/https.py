@@ -2,8 +2,10 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
+
+from orchestra.base.records import dataclass
 
 # On an Ingress or a Gateway. Its value names the issuer.
 CERTIFICATE: Final = "orchestra.dev/certificate"

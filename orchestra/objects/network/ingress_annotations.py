@@ -6,9 +6,10 @@ refuse the Ingress: otherwise the application would be open to everybody.
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.objects import names
 
 _NGINX: Final = "nginx.ingress.kubernetes.io"

@@ -5,7 +5,6 @@ raise ValueError with a sentence for the user.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from ipaddress import (
     IPv4Address,
     IPv4Network,
@@ -17,6 +16,7 @@ from ipaddress import (
 )
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects import names
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.objects.validation.addresses import cidr_problem, ip_problem

@@ -1,9 +1,10 @@
 """A node's latest reboot, kept in an annotation of the Node so that any master can go on with it."""
 
 import json
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, field, replace
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"

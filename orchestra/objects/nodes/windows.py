@@ -1,8 +1,8 @@
 """Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`."""
 
 import re
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule, parse_schedule
 
 _TIME = r"([01]?\d|2[0-3]):([0-5]\d)"

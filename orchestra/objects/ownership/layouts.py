@@ -4,12 +4,13 @@ The rest of the package knows a kind only by its Layout. `layout_of` makes one f
 and a custom kind brings its own.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cache
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
+from orchestra.base.records import dataclass
 from orchestra.objects.codec import Field, Schema, Shape, schema_of
 from orchestra.objects.ownership.sets import compact
 

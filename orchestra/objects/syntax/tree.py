@@ -4,8 +4,10 @@ The YAML and the JSON reader both feed `TreeBuilder`. It enforces the limits (de
 expansion of aliases), finds duplicate keys, and never recurses, so that no input can exhaust the stack.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, TypeAlias
+
+from orchestra.base.records import dataclass
 
 DEPTH_MAX = 64
 # In one document; enough for a list of some thousand pods.

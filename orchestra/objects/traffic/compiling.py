@@ -1,11 +1,11 @@
 """Compiles a NetworkPolicy into what a node is sent, and into the definitions of the groups that it names."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import EVERYTHING, Selector, selector_from
 from orchestra.objects.traffic.ends import (

@@ -1,11 +1,12 @@
 """The ends of connections as policies see them: pods, the nodes' proxies and DNS servers, and addresses."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.network.proxy_source import proxy_address
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core

@@ -2,10 +2,11 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from math import inf
 from typing import NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.selectors import Selector
 from orchestra.objects.traffic.compiling import Definition, number_of

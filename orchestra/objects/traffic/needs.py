@@ -6,9 +6,10 @@ change depends on what selects that pod, and not on the number of policies.
 
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import chain
 
+from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.objects.traffic.compiling import Compiled, compile_policy
 from orchestra.objects.traffic.ends import End, Role, is_selectable, node_ends, pod_end

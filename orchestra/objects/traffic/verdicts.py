@@ -5,11 +5,12 @@ Source: Kubernetes, "Network Policies".
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.ends import (

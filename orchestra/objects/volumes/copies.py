@@ -4,10 +4,11 @@ It is one annotation of the PersistentVolume. So it changes in the same write as
 """
 
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import storage
 

@@ -2,12 +2,12 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.slices import give_way
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore

@@ -5,11 +5,11 @@ Raft group and an etcd cluster. Requests and results are those of orchestra.stor
 """
 
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
 from types import TracebackType
 from typing import Protocol, Self
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import Compacted, FutureRevision, LeaseNotFound, Refused
 from orchestra.store.mvcc.model import Event, Range, RangeResult, Txn, TxnResult
 

@@ -5,9 +5,9 @@ A leader's writes carry the guards of its term. The store refuses them once the 
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.model import Compare, Result, Target
 
 # Outside /registry/, so that no list of objects sees it.

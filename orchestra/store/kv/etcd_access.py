@@ -3,7 +3,9 @@
 Apart from etcd/, so that reading flags loads no gRPC.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from orchestra.base.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,13 @@
 """The commands in the log's entries, and their encoding (protos/orchestra/pb/store_v1.proto)."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from operator import attrgetter
 from typing import cast
 
 from google.protobuf.message import DecodeError
 
+from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.pb import store_v1_pb2 as pb
 from orchestra.store.mvcc.model import (

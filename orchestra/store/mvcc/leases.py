@@ -7,9 +7,10 @@ the remaining time in its record, which is never too short.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from heapq import heapify, heappop, heappush, heapreplace
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.mvcc.errors import LeaseNotFound
 

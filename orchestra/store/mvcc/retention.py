@@ -1,7 +1,6 @@
 """Decides when a member compacts its history: by revisions and bytes written, never by time."""
 
-from dataclasses import dataclass
-
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import Compact
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import AlarmType

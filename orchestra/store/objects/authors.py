@@ -7,9 +7,9 @@ same component has in Kubernetes, because policies and webhooks test for those n
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind
 
 NODES: Final = "system:nodes"

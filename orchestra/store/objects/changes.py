@@ -2,9 +2,9 @@
 
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
 from typing import Final, Literal
 
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.model import Event, EventType, KeyValue
 from orchestra.store.objects.encoding import Decoder, name_only, with_revision

@@ -3,10 +3,11 @@
 import base64
 import binascii
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Expired
+from orchestra.base.records import dataclass
 
 # How long after a list's first page an expiring token holds. Kubernetes compacts its history this often.
 TOKEN_SECONDS: Final = 300

@@ -5,11 +5,11 @@ writes each budget's status, so of two evictions that have counted the same pods
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
+from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind
 from orchestra.objects.kinds.registry import Registry

@@ -1,7 +1,7 @@
 """Which objects of a kind a list or a watch returns."""
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 from itertools import compress
 from typing import Any, Final, cast
@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.slices import give_way
+from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import ApiObject, Kind

@@ -2,12 +2,13 @@
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
 from orchestra.aio.slices import give_way
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token

@@ -4,11 +4,11 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 """
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from orchestra.aio.turns import aside_if
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
+from orchestra.base.records import dataclass
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (

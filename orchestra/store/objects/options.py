@@ -1,9 +1,9 @@
 """How a write is asked for, beside what it writes."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, Literal
 
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds.resources import Resource
 
 

@@ -5,10 +5,10 @@ queue grows without end. A write that builds on a pending one applies only if th
 expected ones. So it is right whatever becomes of the pending one.
 """
 
-from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
 
 # Stand-ins for revisions, each used once: Writers share the Decoder's cache, which goes by revision.

@@ -3,9 +3,10 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.store.objects.authors import AUTHOR, Author
 
 # A worker is relieved once it has waited this long. A webhook that works is usually quicker.

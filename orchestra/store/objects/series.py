@@ -7,10 +7,9 @@ So does every pod that a webhook or a policy wants to see.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
-from orchestra.base.records import record
+from orchestra.base.records import dataclass, record
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD

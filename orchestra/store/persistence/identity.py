@@ -1,9 +1,9 @@
 """The identity of a data directory's member: written once, checked at every start and in every file."""
 
 import json
-from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import Disk, replace_file
 from orchestra.store.persistence.errors import Damaged, WrongIdentity
 from orchestra.store.persistence.records import FORMAT, FileHeader

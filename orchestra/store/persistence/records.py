@@ -15,9 +15,10 @@ one: a valid record of a later batch proves that everything before that batch ha
 import re
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from google_crc32c import value as crc32c
+
+from orchestra.base.records import dataclass
 
 _HEADER = struct.Struct("<8sI16s8sQ")
 _HEAD = struct.Struct("<IIBQQ")

@@ -8,10 +8,10 @@ opened; a fault anywhere else is damage, and the log refuses to open. Each `appe
 
 import errno
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import NO_SPACE, Disk, File
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull
 from orchestra.store.persistence.identity import Identity

@@ -5,12 +5,11 @@ member. Terms and indices begin at 1.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 from typing import NewType
 
-from orchestra.base.records import record
+from orchestra.base.records import dataclass, record
 
 NodeId = NewType("NodeId", int)
 Term = NewType("Term", int)

@@ -1,7 +1,8 @@
 """Makes each Ready, and handles its completion."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from orchestra.base.records import dataclass
 from orchestra.store.raft.election import announce_term
 from orchestra.store.raft.membership import forget_leaving, leave_if_removed
 from orchestra.store.raft.model import (

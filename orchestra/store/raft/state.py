@@ -1,9 +1,10 @@
 """The state of a member, which all modules of this package share."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Protocol
 
+from orchestra.base.records import dataclass
 from orchestra.store.raft.log import RaftLog, size_of
 from orchestra.store.raft.model import (
     NO_NODE,

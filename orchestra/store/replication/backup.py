@@ -13,12 +13,13 @@ All functions but `backup_parts` block.
 
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from hashlib import blake2b, sha256
 from itertools import islice
 from pathlib import Path
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine

@@ -1,11 +1,11 @@
 """The problems that a member may have: with its disk, or with following the leader."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.status import is_from_orchestra
 from orchestra.base.errors import ApiError, PreconditionFailed
+from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 
 DISK_FULL: Final = "DiskFull"

@@ -13,12 +13,13 @@ All functions block: call them on an I/O thread.
 """
 
 from collections.abc import Generator, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Self
 
 from google.protobuf.message import DecodeError
 
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import KeyValue

@@ -1,10 +1,10 @@
 """The open data directory of a member, and the threads that read and write it."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
+from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.datadir import DataDirectory

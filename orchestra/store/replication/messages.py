@@ -1,8 +1,8 @@
 """Messages between members, beside Raft's own: proposals and requests for the leader, and latency probes."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Message
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, cast
 
 from orchestra.aio.rpc.contract import Context, Guard
@@ -10,6 +9,7 @@ from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.base.errors import BadRequest, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.messages import Busy
 from orchestra.store.replication.peer_encoding import decode

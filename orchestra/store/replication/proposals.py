@@ -8,10 +8,10 @@ sent to the new leader. Callers notice nothing but a delay, up to their timeout.
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from struct import Struct
 
+from orchestra.base.records import dataclass
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
 from orchestra.store.mvcc.commands import Command
 from orchestra.store.mvcc.machine import CommandResult

@@ -11,9 +11,9 @@ All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import Refused
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.snapshot import snapshot

@@ -1,7 +1,8 @@
 """The settings of a member. Names of fields end with their unit."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.persistence.wal import SEGMENT_BYTES
 

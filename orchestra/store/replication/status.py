@@ -1,8 +1,8 @@
 """The status of a member."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.store.raft.model import Role
 
 

@@ -11,9 +11,10 @@ Only paths whose first rule has conditions lead to a chain. Hosts with the same 
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.haproxy import backends
 from orchestra_agent.edge.haproxy.backends import Backend, section

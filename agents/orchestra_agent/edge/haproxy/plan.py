@@ -4,10 +4,11 @@ import hashlib
 import ipaddress
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port
+from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.haproxy import certificates
 from orchestra_agent.edge.haproxy.backends import HELD, Backend, always, is_grpc, released, section

@@ -8,9 +8,10 @@ connections behind that still point to it.
 import json
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra_agent.edge.haproxy.backends import HELD, SPARES
 from orchestra_agent.edge.haproxy.hosts import Step
 from orchestra_agent.edge.haproxy.plan import Frontend, Plan

@@ -1,8 +1,9 @@
 """All that a node's HAProxy is to serve. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
 # (front, name, one_label)

@@ -9,9 +9,9 @@ import itertools
 import random
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.path_faults import Fault
 from orchestra_agent.kernel.ip import Range
 from orchestra_agent.network.paths.health import Health, Sample

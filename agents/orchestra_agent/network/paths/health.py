@@ -2,10 +2,10 @@
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.pods.path_faults import Fault, Trouble
 
 # A path is reported after this many silent samples in a row. By then the masters have noticed a node that is

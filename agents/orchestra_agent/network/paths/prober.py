@@ -3,9 +3,9 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final, Protocol
 
+from orchestra.base.records import dataclass
 from orchestra_agent.network.layout import gateway_of
 from orchestra_agent.network.paths.health import Sample
 from orchestra_agent.network.paths.probes import Kind, Probe

@@ -8,10 +8,11 @@ import errno
 import json
 import zlib
 from collections.abc import Collection
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, field
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.workloads.sleeping import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.network.frontends import MASTERS

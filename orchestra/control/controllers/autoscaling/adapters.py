@@ -6,11 +6,11 @@ up no autoscaler, and no other metric of the same one.
 
 import asyncio
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
 from orchestra.control.controllers.contract import ControllerContext, Key
 from orchestra.control.controllers.plans.autoscaling.model import Reading, source_of

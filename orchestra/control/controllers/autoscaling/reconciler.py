@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, cast
 
 from orchestra.aio.workqueue import WorkQueue
@@ -15,6 +15,7 @@ from orchestra.base.errors import (
     PreconditionFailed,
     Unavailable,
 )
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.autoscaling.adapters import Adapters, Question

@@ -8,8 +8,9 @@ instance with their node.
 Times named *_ns are monotonic unless they are wall time.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.objects.pods.readiness import is_ready

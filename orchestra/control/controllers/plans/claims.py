@@ -6,9 +6,9 @@ that name each other.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.reclaiming import (
     BOUND_BY_CONTROLLER,
     CLAIM_DELETED,

@@ -5,9 +5,9 @@ that Job only once status.lastScheduleTime has reached its time.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Literal
 
+from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.times import format_seconds, parse_time

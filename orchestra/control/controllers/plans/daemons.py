@@ -5,8 +5,8 @@ template tolerates, so that a dead machine does not hold up later updates.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans import nodes
 from orchestra.control.controllers.plans.ownership import claim
 from orchestra.control.controllers.plans.pods import (

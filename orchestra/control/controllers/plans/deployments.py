@@ -4,9 +4,9 @@ Source: Kubernetes' pkg/controller/deployment.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Literal
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans import revisions, rolling, rollout_status
 from orchestra.control.controllers.plans.ownership import Claim, claim, controller_of
 from orchestra.control.controllers.plans.pods import is_finished

@@ -7,8 +7,8 @@ harm.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.job_pods import (
     Ending,
     Verdict,

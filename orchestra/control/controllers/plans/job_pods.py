@@ -1,9 +1,9 @@
 """One pod of a Job: how it is made, what its end means, and how long its replacement waits."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, is_finished, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import is_fenced

@@ -4,8 +4,9 @@ Units: times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans import job_counts
 from orchestra.control.controllers.plans.job_counts import STEP_MAX, Tally
 from orchestra.control.controllers.plans.job_outcomes import Decision, decide

@@ -1,9 +1,9 @@
 """Chooses the addresses of a LoadBalancer Service from the cluster's pool."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from ipaddress import ip_address
 
+from orchestra.base.records import dataclass
 from orchestra.objects.network.ranges import Address, Span
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core

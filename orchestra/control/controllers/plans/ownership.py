@@ -4,9 +4,9 @@ Source: Kubernetes' pkg/controller/controller_ref_manager.go.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.selectors import Selector, selector_from, selector_from_map

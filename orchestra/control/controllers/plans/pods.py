@@ -1,8 +1,9 @@
 """Properties of pods that workload controllers depend on, and the actions of their plans on pods."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import Claim, controller_reference
 from orchestra.objects.kinds import ApiObject

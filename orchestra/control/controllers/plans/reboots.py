@@ -1,9 +1,10 @@
 """Plans the reboots of nodes, one at a time: which node is next, and the next step of the current one."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages

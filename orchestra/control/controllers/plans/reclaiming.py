@@ -5,9 +5,9 @@ erased only if the volume has a record of its claim's deletion, or is being dele
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject

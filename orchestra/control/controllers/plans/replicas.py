@@ -4,9 +4,9 @@ Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
 
 from collections.abc import Callable, Container, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans import backoff
 from orchestra.control.controllers.plans.ownership import Claim, claim, selector_of

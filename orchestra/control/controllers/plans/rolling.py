@@ -7,8 +7,8 @@ Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deploym
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans import revisions
 from orchestra.control.controllers.plans.replicas import wanted_replicas
 from orchestra.objects import intstr

@@ -5,9 +5,9 @@ An ordinal's pod always has the same name, so its successor cannot be created wh
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import islice
 
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.ownership import claim
 from orchestra.control.controllers.plans.pods import (
     PodActions,

@@ -1,11 +1,12 @@
 """The controller of sleep: scales unused workloads to zero, and back when a connection waits for them."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest, Conflict, Forbidden, InternalError, Invalid
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.base.versions import release_in
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for, until

@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import Key, key_of
 from orchestra.control.controllers.plans.endpoints import keeps_slices
 from orchestra.control.controllers.plans.ownership import controller_of

@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from orchestra.aio.slices import sliced
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.plans.sleep import Answer
 from orchestra.control.controllers.sleep.use import Line, ServiceUse

@@ -3,11 +3,12 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 
 from orchestra.aio.slices import give_way
 from orchestra.base.errors import ApiError
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.plans.pods import PodActions, condition
 from orchestra.control.controllers.workloads.backoff import PodBackoff

@@ -2,9 +2,9 @@
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.control.edge.certificates.limits import DAY, NOTHING, Changes, Record, Records
 from orchestra.control.edge.certificates.wishes import Wishes
 from orchestra.control.edge.table import Table

@@ -6,8 +6,10 @@ count within a sliding window, which never allows more. All times are Unix times
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, NamedTuple
+
+from orchestra.base.records import dataclass
 
 HOUR: Final = 3600
 DAY: Final = 24 * HOUR

@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import chain, islice
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import https
 from orchestra.pb import networking

@@ -3,12 +3,12 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import islice
 from typing import Final, NamedTuple
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY

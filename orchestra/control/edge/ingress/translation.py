@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.control.edge.table import (
     PROTOCOLS,
     HostKey,

@@ -1,10 +1,11 @@
 """Explains where a subject's pods go, or why one of them goes nowhere and what would help."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.reasons import Examiner, Reason, distance
 from orchestra.control.scheduling.advice.rehearsal import Outcome, holds, preempt, rehearse

@@ -2,11 +2,11 @@
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.commands import edit_words, edited, patch_words, target_of
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.reasons import (

@@ -3,10 +3,11 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 from typing import Protocol
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, shape_of
 from orchestra.control.scheduling.view import ClusterView

@@ -1,9 +1,10 @@
 """Says why the filters refuse a node, with the numbers, and with the taints, labels and pods in the way."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.words import amount_text, counted, some
 from orchestra.control.scheduling.cycle import Cycle, Obstacle
 from orchestra.control.scheduling.nodes import NodeView

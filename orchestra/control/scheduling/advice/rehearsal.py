@@ -1,8 +1,9 @@
 """Places the pods of a subject on the model one after the other, as the scheduler would."""
 
 from collections.abc import Container, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling import preemption
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.reasons import Reason

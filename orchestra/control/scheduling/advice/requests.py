@@ -1,9 +1,9 @@
 """What pods have used, and how far their requests can therefore be lowered."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.subject import Edit
 from orchestra.control.scheduling.advice.words import MIB, amount_text, counted
 from orchestra.objects.pods.resources import amounts_of, pod_amounts

@@ -2,11 +2,12 @@
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from itertools import islice, product
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.changes import Change, Proposer, Size, for_hold
 from orchestra.control.scheduling.advice.commands import edited, patch_words, spec_of, target_of
 from orchestra.control.scheduling.advice.model import Model

@@ -1,10 +1,11 @@
 """The pods that a question is about, and the order in which their controller would have them placed."""
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, auto
 from typing import Final, TypeAlias
 
+from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.label_keys import affinity_terms

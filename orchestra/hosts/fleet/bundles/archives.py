@@ -10,11 +10,12 @@ import struct
 import sys
 import tarfile
 from collections.abc import Iterable
-from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
 from importlib.util import MAGIC_NUMBER
 from pathlib import Path, PurePosixPath
 from typing import Final
+
+from orchestra.base.records import dataclass
 
 # The cache keeps this many archives of each kind. That is more than a fleet has platforms, so no archive is
 # evicted while it is needed.

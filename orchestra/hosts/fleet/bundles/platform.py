@@ -1,11 +1,11 @@
 """What decides which files run on a host: its processor, its C library and its Python."""
 
 import sys
-from dataclasses import dataclass
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
 from orchestra.aio.python_programs import linux_markers, wheel_systems
+from orchestra.base.records import dataclass
 
 
 def dotted(version: tuple[int, ...]) -> str:

@@ -5,13 +5,13 @@ Python by its full path. So a process and its children import from the release t
 wherever `current` points later, and they need no variable that pods could inherit.
 """
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.haproxy import LINK, SYSTEM_FOLDERS
 from orchestra.base.haproxy import PROGRAM as HAPROXY
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import Part
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.ssh.shell import Shell

@@ -8,7 +8,6 @@ import importlib.util
 import zipfile
 import zlib
 from collections.abc import Iterable
-from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -20,6 +19,7 @@ from packaging.version import Version
 from orchestra import __version__
 from orchestra.aio.python_programs import pip
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import File, short_hash
 from orchestra.images.workplace import Workplace
 

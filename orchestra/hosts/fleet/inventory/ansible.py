@@ -5,9 +5,10 @@ import re
 import shlex
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 
+from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import (
     HOSTS_MAX,
     Host,

@@ -3,9 +3,10 @@
 import re
 import string
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 
 HOSTS_MAX = 5000
 # Host and user names are restricted because ssh puts both into the shell command of a ProxyCommand, and takes

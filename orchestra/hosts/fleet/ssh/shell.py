@@ -6,12 +6,12 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
 from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
 from orchestra.base.systems import IS_WINDOWS
 from orchestra.hosts.fleet.inventory.hosts import Host
 from orchestra.hosts.fleet.ssh.errors import explain, last_lines, wants_password

@@ -6,8 +6,10 @@ pieces, each of which is a whole expression.
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from orchestra.base.records import dataclass
 
 # The start and the end of a piece in the expression.
 Span = tuple[int, int]

@@ -6,10 +6,10 @@ too low.
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
 
-from dataclasses import dataclass
 from math import ceil
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.compiler.tree import UNUSED, Node
 from orchestra.objects.cel.library.costs import (
     CHECK_COST,

@@ -1,9 +1,10 @@
 """The syntax tree of an expression whose macros are expanded."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.library.overloads import Overload
 from orchestra.objects.cel.types import ERROR, Type
 

@@ -1,10 +1,10 @@
 """IP addresses and networks. An address has no zone, and is not IPv4 written as IPv6."""
 
 import re
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.library.costs import parsable, parsing, reading, reading_first
 from orchestra.objects.cel.library.overloads import function, method
 from orchestra.objects.cel.types import BOOL, INT, STRING, Type

@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects import quantity
 from orchestra.objects.cel.budget import Run
 from orchestra.objects.cel.errors import EvalError

@@ -1,9 +1,9 @@
 """How a function of CEL is declared."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import Exhausted, Run
 from orchestra.objects.cel.types import Type
 

@@ -1,10 +1,10 @@
 """URLs as Go's net/url reads them: absolute ones, and absolute paths."""
 
 import re
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote, unquote, unquote_plus
 
+from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import Run
 from orchestra.objects.cel.library.costs import parsable, parsing, reading_first
 from orchestra.objects.cel.library.overloads import function, method

@@ -3,11 +3,12 @@
 import json
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
+from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.documents import document_of, object_of

@@ -1,11 +1,12 @@
 """What an admission plugin is, and what it sees of a write."""
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import ClassVar, Final
 
 from orchestra.base.errors import Forbidden, Violation, forbidden
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare

@@ -8,11 +8,12 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Final
 
 from orchestra.base.errors import ApiError, BadRequest
+from orchestra.base.records import dataclass
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind

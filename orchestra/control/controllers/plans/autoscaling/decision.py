@@ -1,9 +1,10 @@
 """One decision of an autoscaler: the replicas that its target is to have, and what its status says."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.autoscaling import pacing
 from orchestra.control.controllers.plans.autoscaling.history import History

@@ -4,9 +4,10 @@ All times are readings of the monotonic clock, in nanoseconds.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 
 # The longest stabilization window, which is also longer than the longest period of a policy.

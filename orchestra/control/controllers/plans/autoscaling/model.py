@@ -1,9 +1,10 @@
 """What a decision of an autoscaler starts from. Times are monotonic unless their name says otherwise."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
 

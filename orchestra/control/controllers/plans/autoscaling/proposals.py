@@ -7,9 +7,9 @@ served while each measurement was taken.
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.autoscaling.history import History
 from orchestra.control.controllers.plans.autoscaling.model import (

@@ -1,9 +1,9 @@
 """What the plan of one object may know of the others, and the terms that all plans share."""
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
+from orchestra.base.records import dataclass
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, meta

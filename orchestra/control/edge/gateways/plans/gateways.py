@@ -1,11 +1,12 @@
 """The plan of a GatewayClass and of a Gateway: its fronts, its certificates, and its place on the nodes."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import ip_address
 from itertools import islice
 from typing import Final, NamedTuple
 
+from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.facts import Fact, Facts, Given, Ref, Verdict
 from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider
 from orchestra.control.edge.gateways.plans.listeners import Listener, judge_listeners

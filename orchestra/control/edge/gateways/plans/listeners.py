@@ -1,10 +1,11 @@
 """Judges the listeners of a Gateway."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.facts import (
     RESOLVED,
     ROUTE_KINDS,

@@ -1,9 +1,10 @@
 """The plan of a route: the listeners to which it attaches, and the hosts that get its rules."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.facts import (
     GATEWAY,
     RESOLVED,

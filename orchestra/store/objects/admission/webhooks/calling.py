@@ -4,13 +4,14 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from orchestra.aio.turns import ACCOUNT, Turns, aside_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
