@@ -6,6 +6,7 @@ import signal
 from collections.abc import Awaitable, Callable
 
 from orchestra.aio import notify
+from orchestra.base.starting import resume_collections
 
 
 def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_parent: bool = False) -> int:
@@ -27,6 +28,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
             loop.add_reader(0, _read_stdin, loop, stop)
         return await main(stop)
 
+    resume_collections()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run())
 

@@ -13,6 +13,7 @@ from typing import TextIO
 
 from orchestra.base.errors import UsageError
 from orchestra.base.lazy_protobuf import defer_python_messages
+from orchestra.base.starting import pause_collections, resume_collections
 from orchestra.base.systems import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import settle
@@ -144,6 +145,7 @@ def _run_request(line: Line) -> int:
         return code
     import asyncio
 
+    resume_collections()
     try:
         return asyncio.run(_interruptible(line))
     except asyncio.CancelledError:
@@ -340,5 +342,6 @@ def _help(verb: str, rest: list[str]) -> str:
 if __name__ == "__main__":
     from orchestra.base.exiting import skip_last_collections
 
+    pause_collections()
     skip_last_collections()
     sys.exit(main())

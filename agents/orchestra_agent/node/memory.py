@@ -5,7 +5,7 @@ import contextlib
 import ctypes
 import gc
 
-from orchestra.aio.memory import release_memory, share_one_heap
+from orchestra.aio.memory import collect_all, release_memory, share_one_heap
 from orchestra_agent.runtime.spawner.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
@@ -54,8 +54,11 @@ class MemoryTrimmer:
     def _trim(self) -> None:
         self._timer = None
         self._wait_s = min(self._wait_s * 2, _WAIT_MAX_S)
-        gc.collect()
-        if not self._frozen:
+        if self._frozen:
+            gc.collect()
+        else:
+            # The garbage that imports left is frozen so far.
+            collect_all()
             # Objects of the start live as long as the process: later collections skip them.
             gc.freeze()
             self._frozen = True

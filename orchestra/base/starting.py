@@ -1,0 +1,22 @@
+"""Shortens the start of Orchestra's own programs.
+
+While a program imports its modules, nearly every new object lives as long as the process. Python's cycle
+collector would visit them again and again, and find almost nothing.
+"""
+
+import gc
+
+
+def pause_collections() -> None:
+    """Switches the cycle collector off. A program that may run for long must call `resume_collections`.
+
+    Only a program's entry point may call this, because a library must leave the collector alone.
+    """
+    gc.disable()
+
+
+def resume_collections() -> None:
+    """Switches the collector on again after `pause_collections`. It will skip all objects that exist now."""
+    if not gc.isenabled():
+        gc.freeze()
+        gc.enable()
