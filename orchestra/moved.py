@@ -134,6 +134,8 @@ _ROWS = MOVED | {
     for package, _, module in [old.rpartition(".")]
     if package in MOVED
 }
+# Most of today's modules begin with none of these, which spares their imports the search for a row.
+_OLD_BEGINNINGS = tuple(_ROWS)
 # Single names that have left a module. Today's path of that module: {name: "module" or "module:new name"}.
 MOVED_NAMES = {
     "api.grpc.wire": {"envelope": "objects.envelopes", "envelope_of": "objects.envelopes"},
@@ -171,7 +173,7 @@ def new_path(name: str) -> str | None:
     if not name.startswith("orchestra."):
         return None
     path = old = name.removeprefix("orchestra.")
-    if path in _NEWER:
+    if path in _NEWER or not path.startswith(_OLD_BEGINNINGS):
         return None
     while old and old not in _ROWS:
         # For a.b.c, the rows are tried in this order: "a.b.c", "a.b.", "a.b", "a.", "a".

@@ -155,7 +155,7 @@ def _lazy_dataclass(
     options = {"eq": eq, "order": order, "unsafe_hash": unsafe_hash, "frozen": frozen}
     if cls is None:
         return partial(_lazy_dataclass, **options, kw_only=kw_only, slots=slots)
-    if dataclasses.is_dataclass(cls):
+    if hasattr(cls, "__dataclass_fields__"):
         # It inherits from a dataclass. That is rare, and the standard decorator has rules for it.
         return dataclasses.dataclass(**options, kw_only=kw_only, slots=slots)(cls)
     # Without a docstring, the standard decorator derives one with the slow `inspect.signature`.

@@ -4,10 +4,10 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio.loading import load
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.api.etcd.server import EtcdServer
 from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
@@ -30,11 +30,12 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.hello import AskHello, ask_hello
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MembershipRefused
-from orchestra.store.replication.peers import PeerLinks
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.api.etcd.server import EtcdServer
     from orchestra.master.backups.scheduled import ScheduledBackups
+    from orchestra.store.replication.peers import PeerLinks
 
 log = get_logger("master")
 
@@ -53,7 +54,7 @@ class EmbeddedBackend:
         self,
         settings: MasterSettings,
         member: Member,
-        links: PeerLinks | None,
+        links: "PeerLinks | None",
         ask_hello: AskHello = ask_hello,
         gate: Gate | None = None,
     ) -> None:
@@ -134,7 +135,8 @@ class EmbeddedBackend:
         # Set before this member can win an election: the leader's key has its address.
         self._member.api_address = api_address
         if settings.etcd_listen:
-            self._etcd = EtcdServer(
+            etcd_api = await load("orchestra.api.etcd.server")
+            self._etcd = etcd_api.EtcdServer(
                 self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
             )
             etcd_address = settings.etcd_address(await self._etcd.start(settings.etcd_listen))
@@ -211,6 +213,8 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     responder, gate = HelloResponder(is_new=is_new), await open_gate(settings, is_new=is_new)
     keys, links = gate.keys, None
     if settings.peer_listen:
+        from orchestra.store.replication.peers import PeerLinks
+
         links = PeerLinks(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
         keys.subscribe(links.tls_changed)
     try:

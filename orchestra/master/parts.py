@@ -10,14 +10,15 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.base.live import Live
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
-from orchestra.master.control_plane import LeaderRunner
 from orchestra.master.network import MasterNetwork
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import WebDoors
+from orchestra.security.access.sealed_store import SealedStore
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.master.control_plane import LeaderRunner
 
 
 class MasterParts:
@@ -28,7 +29,7 @@ class MasterParts:
     registry: RegistryService
     web: WebDoors
     server: ApiServer
-    runner: LeaderRunner
+    secrets: SealedStore
 
     def __init__(self, backend: StoreBackend, live: Live[MasterSettings], supervisor: Supervisor) -> None:
         self.backend = backend
@@ -45,10 +46,13 @@ class MasterParts:
         self.first_actors: Callable[[], Sequence[ActorStatus]] = tuple
         # It stops the master's other processes, if there are any.
         self.stop_others: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
+        # None until this process is to run the control plane.
+        self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:
         """Returns the status of all tasks of this process."""
-        return (*self.supervisor.status(), *self.runner.actors(), *self.more_actors())
+        control_plane = self.runner.actors() if self.runner is not None else ()
+        return (*self.supervisor.status(), *control_plane, *self.more_actors())
 
     async def own_metrics(self) -> "Metrics":
         """Returns the metrics of this process, with those of its REST API."""

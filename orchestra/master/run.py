@@ -28,14 +28,9 @@ from orchestra.base.errors import ApiError
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.images.registry.disk import FOLDER
 from orchestra.images.registry.service import RegistryService
-from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.backend import StoreBackend
-from orchestra.master.control_plane import ControlPlane, LeaderRunner
-from orchestra.master.insight import masters_of
-from orchestra.master.maintenance import start_maintenance
 from orchestra.master.network import MasterNetwork
 from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
@@ -47,8 +42,6 @@ from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.access.guard import PortGuard
 from orchestra.security.access.keys import MasterKeys
-from orchestra.security.access.signing import MasterAuthority
-from orchestra.store.events import Recorder
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.objects import ObjectStore
 
@@ -208,39 +201,9 @@ async def assemble(
                 backend.members,
             ),
         )
-
-        def lead(tasks: Supervisor, recorder: Recorder) -> None:
-            backend.lead(tasks, recorder, server.backups)
-            tasks.start("encryption", secrets.reseal)
-
-        def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
-            start_maintenance(backend, lambda: live.value.maintenance, plane, tasks)
-            masters = masters_of(backend, settings)
-            tasks.start("insight", partial(server.insight.lead, plane.hub, masters, settings.history_seconds))
-
         supervisor.start("changes", partial(changes.run, server.insight.tell))
-        runner = LeaderRunner(
-            election,
-            objects,
-            server,
-            settings.name,
-            clock,
-            _controller_settings(settings),
-            masters=backend.addresses,
-            api_endpoints=MasterEndpoints(
-                backend, network, lambda: settings.api_address(parts.port) or f":{parts.port}"
-            ),
-            authority=MasterAuthority(gate.records),
-            leader_tasks=lead,
-            cluster=backend.cluster_id,
-            ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
-            maintenance=maintain,
-            standby=partial(server.insight.follow, election.changed),
-            members=backend.members,
-            set_cold=backend.set_cold,
-        )
         parts.objects, parts.network, parts.registry = objects, network, registry
-        parts.web, parts.server, parts.runner = web, server, runner
+        parts.web, parts.server, parts.secrets = web, server, secrets
         yield parts
 
 
@@ -259,15 +222,6 @@ def _open_registry(
     )
     stack.push_async_callback(registry.close)
     return registry
-
-
-def _controller_settings(settings: MasterSettings) -> ControllerSettings:
-    return ControllerSettings(
-        node_eviction_grace_ms=settings.node_eviction_grace_ms,
-        node_lease_ms=settings.node_lease_ms,
-        default_objects=True,
-        acme=settings.acme,
-    )
 
 
 def _addresses(

@@ -9,7 +9,6 @@ from orchestra.base.records import dataclass
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
-from orchestra.objects.nodes.windows import Window
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.security.access.audit import AuditSettings
 from orchestra.security.auth.limits import CallerLimits
@@ -18,6 +17,7 @@ from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
     from orchestra.control.demand.shapes import Shape
+    from orchestra.objects.nodes.windows import Window
 
 # How often an idle etcd watch is told of progress; etcd's default.
 PROGRESS_SECONDS = 600.0
@@ -45,7 +45,7 @@ class MaintenanceSettings:
     """What the leader does unasked. reboot_window: None for any time. rebalance_seconds: 0 for never."""
 
     auto_reboot: bool = False
-    reboot_window: Window | None = None
+    reboot_window: "Window | None" = None
     rebalance_seconds: float = 0
     demand: DemandSettings | None = None
 

@@ -3,7 +3,7 @@
 import contextlib
 import os
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.loading import load
 from orchestra.aio.rpc.http2.server import Http2Server
@@ -14,6 +14,9 @@ from orchestra.objects.kinds import NODE
 from orchestra.store.kv.contract import Compacted, Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
+
+if TYPE_CHECKING:
+    from orchestra.master.control_plane import LeaderRunner
 
 log = get_logger("master")
 
@@ -64,6 +67,16 @@ def _words(*files: Path) -> list[str]:
     return words
 
 
+async def load_runner(parts: MasterParts) -> "LeaderRunner":
+    """Returns the runner of this process's control plane. The first call loads its code, in a thread."""
+    if parts.runner is None:
+        # Meanwhile a master that is ready to lead should win an election. The runner resets this.
+        parts.backend.set_cold(True)
+        leading = await load("orchestra.master.leading")
+        parts.runner = leading.leader_runner(parts)
+    return parts.runner
+
+
 async def run_control_plane(parts: MasterParts) -> None:
     """Runs the control plane in this process, or in another one as soon as the master is to split."""
     settings, store = parts.live.value, parts.backend.store
@@ -72,12 +85,12 @@ async def run_control_plane(parts: MasterParts) -> None:
         log.warning("this master stays one process with the engine grpcio: unset ORCHESTRA_RPC_ENGINE")
         count = 1
     if count == 1:
-        await parts.runner.run()
+        await (await load_runner(parts)).run()
         return
     async with Supervisor("own-plane") as own:
         is_small = (await _count_nodes(store))[0] < settings.split_nodes
         if is_small:
-            own.start("control-plane", parts.runner.run)
+            own.start("control-plane", (await load_runner(parts)).run)
             await _until_nodes(store, settings.split_nodes)
         parent = await load("orchestra.master.processes.parent")
         await parent.Parent(parts, count, own.stop if is_small else None).run()

@@ -6,7 +6,6 @@ every shift of a clock is treated alike, whatever its hour and its size.
 
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
-from fractions import Fraction
 from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -143,6 +142,8 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
 
 def _interval(text: str) -> int:
     """Reads one of Go's durations. As in Kubernetes, it is cut to whole seconds, and is at least one."""
+    from fractions import Fraction
+
     found = _EVERY.fullmatch(text)
     ns = sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _AMOUNT.findall(found[2])) if found else 0
     if not found or ns >= 1 << 63:

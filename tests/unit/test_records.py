@@ -39,7 +39,7 @@ def _with_every_kind_of_field() -> type:
 
 
 def _with_own_methods() -> type:
-    class Sample:
+    class Sample:  # noqa: PLW1641 - the decorator decides on the hash
         name: str
         size: int = 1
 

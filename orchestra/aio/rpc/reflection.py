@@ -6,7 +6,7 @@ Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from typing import Any, Final
 
-from google.protobuf import descriptor_pool, text_format
+from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError
@@ -20,8 +20,19 @@ from orchestra.base.errors import BadRequest
 def _stable() -> descriptor_pool.DescriptorPool:
     """A pool with v1, whose messages are those of v1alpha in another package."""
     pool = descriptor_pool.DescriptorPool()
-    text = str(_proto(pb.DESCRIPTOR)).replace("v1alpha", "v1")
-    pool.Add(text_format.Parse(text, FileDescriptorProto()))
+    file = _proto(pb.DESCRIPTOR)
+    file.name = file.name.replace("v1alpha", "v1")
+    file.package = file.package.replace("v1alpha", "v1")
+    file.options.java_package = file.options.java_package.replace("v1alpha", "v1")
+    file.options.go_package = file.options.go_package.replace("v1alpha", "v1")
+    for message in file.message_type:
+        for field in message.field:
+            if field.type_name:
+                field.type_name = field.type_name.replace("v1alpha", "v1")
+    for method in file.service[0].method:
+        method.input_type = method.input_type.replace("v1alpha", "v1")
+        method.output_type = method.output_type.replace("v1alpha", "v1")
+    pool.Add(file)
     return pool
 
 

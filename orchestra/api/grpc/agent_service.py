@@ -7,7 +7,7 @@ does the same for an agent that does not reach the leader.
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from google.protobuf.message import DecodeError, Message
 
@@ -24,10 +24,12 @@ from orchestra.api.grpc.leader_watch import LeaderWatch
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.pace import LARGE_NODES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
 
 log = get_logger("agents")
 
@@ -67,7 +69,7 @@ class AgentsService:
         self._calls: set[asyncio.Task[Any]] = set()
 
     @property
-    def hub(self) -> AgentHub | None:
+    def hub(self) -> "AgentHub | None":
         """The hub while this master leads, else None."""
         return self._hub
 
@@ -76,7 +78,7 @@ class AgentsService:
         """The number of sessions that this master relays to the leader."""
         return len(self._sessions)
 
-    def open(self, hub: AgentHub) -> None:
+    def open(self, hub: "AgentHub") -> None:
         """This master leads: starts the hub and serves agents with it."""
         self.close()
         hub.start()
@@ -111,13 +113,14 @@ class AgentsService:
                 await self._sessions.session(other, requests, context, is_held=False)
             return
         leader = self._hub or await self._find_leader(context, "" if is_held else lost, is_held, relay)
-        if isinstance(leader, AgentHub):
+        if leader is None:
+            yield _refused("no master leads now: dial again", "", retry_ms=retry_ms(len(self._watch.waiting)))
+        elif not isinstance(leader, Leader):
+            # It is this master's own hub.
             with TrackedCall(self._calls):
                 async with aclosing(leader.Session(_Decoded(requests), context, relay)) as messages:
                     async for message in messages:
                         yield message
-        elif leader is None:
-            yield _refused("no master leads now: dial again", "", retry_ms=retry_ms(len(self._watch.waiting)))
         elif not is_held:
             yield _refused(f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0)
         elif relay:
@@ -194,7 +197,7 @@ class AgentsService:
 
     async def _find_leader(
         self, context: Context, lost: str, is_held: bool, relay: str
-    ) -> AgentHub | Leader | None:
+    ) -> "AgentHub | Leader | None":
         """This master's hub, or another leader, as soon as there is one; None if the wait is in vain.
 
         lost: the address of the master that the agent has just lost. It is returned only after HOLD_SECONDS,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import encoded
@@ -11,7 +11,6 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.copy_streams import converse, run_commands
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
-from orchestra.control.agents.hub import AgentHub
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME
@@ -22,6 +21,9 @@ from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.image_records import PIECE_ITEMS, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
 
 BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
 # A volume is busy while it is copied, and its agent is away for a moment after a change of leader.
@@ -151,7 +153,7 @@ class BackupsService:
             async for _ in outputs:
                 yield pb.PutVolumeResponse()
 
-    def _hub(self) -> AgentHub:
+    def _hub(self) -> "AgentHub":
         if (hub := self._agents.hub) is None:
             raise Unavailable("this master does not lead")
         return hub

@@ -6,19 +6,21 @@ The bytes are in the leader's memory only, a few pieces at a time. Nodes need no
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
-from orchestra.control.agents.hub import AgentHub
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
+
 _PIECES_MAX: Final = 4
 
 
-async def run_commands(hub: AgentHub, commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
+async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
     """Runs one command on a node, or two commands whose nodes exchange data. Returns the first result.
 
     Raises: BadRequest with an agent's own error; Unavailable, TooManyRequests.
@@ -36,7 +38,11 @@ async def run_commands(hub: AgentHub, commands: Sequence[tuple[str, CopyCommand]
 
 
 async def _run(
-    hub: AgentHub, node: str, command: CopyCommand, inbox: asyncio.Queue[bytes], outbox: asyncio.Queue[bytes]
+    hub: "AgentHub",
+    node: str,
+    command: CopyCommand,
+    inbox: asyncio.Queue[bytes],
+    outbox: asyncio.Queue[bytes],
 ) -> CopyResult:
     async def data() -> AsyncIterator[bytes]:
         while True:
@@ -49,7 +55,7 @@ async def _run(
 
 
 async def converse(
-    hub: AgentHub, node: str, command: CopyCommand, data: AsyncIterator[bytes] | None = None
+    hub: "AgentHub", node: str, command: CopyCommand, data: AsyncIterator[bytes] | None = None
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Runs a command on a node with `data` as its input. Yields what it sends, and last its result.
 

@@ -2,19 +2,21 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
-from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import images_v1_pb2 as pb
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
 
 IMAGES = pb.DESCRIPTOR.services_by_name["Images"]
 # An order that is too large for the agent would end its session.
@@ -60,7 +62,7 @@ class ImagesService:
             return await anext(answers, b"")
 
     async def _ask(
-        self, hub: AgentHub, node: str, command: agent.ImageCommand
+        self, hub: "AgentHub", node: str, command: agent.ImageCommand
     ) -> AsyncGenerator[bytes, None]:
         if not node:
             raise BadRequest("the request names no node", kind="nodes")

@@ -23,8 +23,7 @@ from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
-from orchestra.control.agents.hub import AgentHub
-from orchestra.control.agents.session import FirstToken, no_token
+from orchestra.control.agents.first_token import FirstToken, no_token
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
@@ -38,6 +37,7 @@ from orchestra.store.objects.errors import api_error
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.control.agents.hub import AgentHub
 
 # Returns what serves a call of a method.
 Route = Callable[[Method, Context], Callable[[Any, Context], Awaitable[Any]]]
@@ -100,7 +100,7 @@ class ApiServer:
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         self.usage = Usage(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
-        self.insight = Insight(objects, self.usage, self._forwarding)
+        self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
         add(
             services["Cluster"],
@@ -112,7 +112,7 @@ class ApiServer:
         add(BACKUPS, self.backups)
 
     @property
-    def hub(self) -> AgentHub | None:
+    def hub(self) -> "AgentHub | None":
         """The agents' hub while this master leads, else None."""
         return self._agents.hub
 
@@ -145,7 +145,7 @@ class ApiServer:
 
         return await master_metrics(self._store, self._server, self._info, self.hub, self._agents.relayed)
 
-    def serve_agents(self, hub: AgentHub) -> None:
+    def serve_agents(self, hub: "AgentHub") -> None:
         """This master leads: starts the hub and serves agents with it. May be called before start().
 
         The caller makes a new hub and a new Liveness each time, and runs the informers and the recorder that

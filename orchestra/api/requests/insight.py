@@ -3,28 +3,25 @@
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.api.requests.usage import Usage
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.hub import AgentHub
-from orchestra.control.insight.board import Masters
-from orchestra.control.insight.history.answers import look_back
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.series import STEP_SECONDS
-from orchestra.control.insight.overview import overview
-from orchestra.control.insight.term import Term
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER, AsMaster
 from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.insight.term import Term
 
 log = get_logger("insight")
 
@@ -35,19 +32,18 @@ _RETRY_SECONDS: Final = 1.0
 class Insight:
     """Its methods with capitals are those of the service. A request of the REST API has no context."""
 
-    def __init__(self, objects: ObjectStore, usage: Usage, forwarding: Forwarding) -> None:
+    def __init__(self, objects: ObjectStore, forwarding: Forwarding) -> None:
         self._objects = objects
-        self._usage = usage
         self._forwarding = forwarding
-        self._history = History(self._now())
+        self.history = History(self._now())
         self._term: Term | None = None
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    async def lead(self, hub: AgentHub, masters: Masters, interval_seconds: float) -> None:
+    async def lead(self, term: "Term", interval_seconds: float) -> None:
         """Answers and records until it is cancelled at the end of this master's term."""
-        term = self._term = Term(self._objects, hub, self._history, masters, self._usage)
+        self._term = term
         try:
             await term.run(interval_seconds)
         finally:
@@ -61,11 +57,11 @@ class Insight:
 
     async def _copy(self) -> None:
         # The last leader may have been in the middle of a round.
-        request = pb.CopyRequest(since=max(0, self._history.shelf.newest - 2 * STEP_SECONDS))
+        request = pb.CopyRequest(since=max(0, self.history.shelf.newest - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
                 async for part in parts:
-                    self._history.take(pb.HistoryPart.FromString(part))
+                    self.history.take(pb.HistoryPart.FromString(part))
         except ApiError as error:
             log.debug("cannot copy the history now", why=error)
         await asyncio.sleep(_RETRY_SECONDS)
@@ -84,7 +80,7 @@ class Insight:
                 async for encoded in forwarded:
                     yield encoded
             return
-        async with aclosing(overview(self._term.board, request)) as updates:
+        async with aclosing(self._term.overview(request)) as updates:
             async for update in updates:
                 yield update.SerializeToString(deterministic=True)
 
@@ -98,14 +94,14 @@ class Insight:
         """Returns samples and marks. Raises: ApiError."""
         if self._term is None:
             return pb.HistoryResponse.FromString(await self._forward("History", request, context))
-        return await look_back(self._history, self._objects.kinds, request, self._now())
+        return await self._term.look_back(request, self._now())
 
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
         """Sends this master's history to another one, which ends the call when the leader changes."""
         _require_master()
         if self._term is None:
             raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
-        async with aclosing(self._history.parts(request.since)) as parts:
+        async with aclosing(self.history.parts(request.since)) as parts:
             async for part in parts:
                 yield part
 

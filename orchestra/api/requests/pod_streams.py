@@ -2,14 +2,11 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractContextManager, aclosing, nullcontext
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
-from orchestra.control.agents.hub import AgentHub
-from orchestra.control.agents.service_uses import use_service
-from orchestra.control.agents.session import AgentSession
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as agent
@@ -18,6 +15,10 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
+    from orchestra.control.agents.session import AgentSession
 
 PORT_MAX: Final = 65535
 _READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
@@ -32,7 +33,7 @@ class PodStreams:
     """
 
     def __init__(
-        self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding
+        self, objects: ObjectStore, hub: "Callable[[], AgentHub | None]", forwarding: Forwarding
     ) -> None:
         self._objects = objects
         self._hub = hub
@@ -51,11 +52,14 @@ class PodStreams:
         if (hub := self._hub()) is None:
             return self._forwarding.both(_OPEN, _opening(request, inputs), context)
         if request.HasField("use"):
+            # Imported here because it needs the control plane's modules, which a leader has loaded.
+            from orchestra.control.agents.service_uses import use_service
+
             service = f"{request.namespace}/{request.use.service}"
             return use_service(hub.service_use, hub.informers.of(ENDPOINT_SLICE), service)
         return self._open(hub, request, inputs)
 
-    async def _log(self, hub: AgentHub, request: api.LogRequest) -> AsyncGenerator[bytes, None]:
+    async def _log(self, hub: "AgentHub", request: api.LogRequest) -> AsyncGenerator[bytes, None]:
         pod = await find_pod(self._objects, request.namespace, request.pod)
         options = api.LogOptions()
         options.CopyFrom(request.options)
@@ -81,7 +85,7 @@ class PodStreams:
                 yield chunk
 
     async def _open(
-        self, hub: AgentHub, request: streams.StreamRequest, inputs: AsyncIterator[bytes]
+        self, hub: "AgentHub", request: streams.StreamRequest, inputs: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
         def order(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
@@ -130,7 +134,7 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     return Attributes("create", "", "pods", request.namespace, pod, subresource)
 
 
-def session_of(hub: AgentHub, node: str) -> AgentSession:
+def session_of(hub: "AgentHub", node: str) -> "AgentSession":
     """Returns the session of a node's agent. Raises: Unavailable."""
     session = hub.session(node)
     if session is None:
@@ -146,7 +150,7 @@ async def _opening(request: streams.StreamRequest, others: AsyncIterator[bytes])
 
 
 async def open_pod_stream(
-    hub: AgentHub,
+    hub: "AgentHub",
     pod: ApiObject,
     what: str,
     order: Callable[[str], agent.MasterMessage],
@@ -162,7 +166,7 @@ async def open_pod_stream(
             yield message
 
 
-def session_of_pod(hub: AgentHub, pod: ApiObject) -> AgentSession:
+def session_of_pod(hub: "AgentHub", pod: ApiObject) -> "AgentSession":
     """Returns the session of a pod's agent. Raises: BadRequest, Unavailable."""
     node = pod.spec.nodeName
     if not node:
@@ -179,8 +183,8 @@ def session_of_pod(hub: AgentHub, pod: ApiObject) -> AgentSession:
 
 
 async def open_stream(
-    hub: AgentHub,
-    session: AgentSession,
+    hub: "AgentHub",
+    session: "AgentSession",
     what: str,
     order: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,

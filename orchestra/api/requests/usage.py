@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import Message
 
@@ -13,13 +13,15 @@ from orchestra.api.requests.objects import selectors
 from orchestra.api.requests.pod_streams import session_of
 from orchestra.base.errors import Unavailable
 from orchestra.base.steps import batches
-from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE, POD, ApiObject, Kind
 from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
 
 _SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
 # So many agents are asked for their pods at once. Each may take a second to measure.
@@ -33,7 +35,7 @@ class Usage:
     """
 
     def __init__(
-        self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding
+        self, objects: ObjectStore, hub: "Callable[[], AgentHub | None]", forwarding: Forwarding
     ) -> None:
         self._objects = objects
         self._hub = hub
@@ -121,7 +123,7 @@ class Usage:
             await give_way(for_answer=True)
 
 
-def _node_usage(hub: AgentHub, node: core.Node) -> metrics.NodeUsage:
+def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
     allocatable = amounts_of(node.status.allocatable)
     usage = metrics.NodeUsage(
         name=node.metadata.name,

@@ -3,13 +3,15 @@
 import re
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.master.backups.credentials import load_credentials
 from orchestra.master.backups.settings import BackupSettings, BucketAddress, Location
-from orchestra.objects.schedules import Schedule, parse_schedule, parse_zone
+
+if TYPE_CHECKING:
+    from orchestra.objects.schedules import Schedule
 
 S3_FLAGS = (
     Flag("s3-endpoint", "For backups in s3://: the store, such as https://s3.eu-west-1.amazonaws.com."),
@@ -58,7 +60,9 @@ def _refuse(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
             raise UsageError(f"--{flag.name} needs {needed}")
 
 
-def _schedule(options: Any) -> Schedule:
+def _schedule(options: Any) -> "Schedule":
+    from orchestra.objects.schedules import parse_schedule, parse_zone
+
     try:
         parse_zone(options.backup_time_zone or "UTC")
     except ValueError as error:

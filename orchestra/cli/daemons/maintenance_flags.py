@@ -1,15 +1,12 @@
 """The flags of `orchestra master` for unattended reboots, rebalancing, and nodes by demand."""
 
 import os
-import shlex
-import shutil
 from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.master.settings import DemandSettings, MaintenanceSettings
-from orchestra.objects.nodes.windows import parse_window
 
 FLAGS = (
     Flag("auto-reboot", "Reboot nodes that have /run/reboot-required, one at a time.", shape="bool"),
@@ -46,10 +43,14 @@ def maintenance_of(options: Any) -> MaintenanceSettings:
     """Returns the settings that these flags describe, and raises UsageError for a wrong one."""
     if options.rebalance_interval and options.rebalance_interval < 1:
         raise UsageError("--rebalance-interval must be 0 or at least 1s, such as 5m")
-    try:
-        window = parse_window(options.reboot_window) if options.reboot_window else None
-    except ValueError as error:
-        raise UsageError(f"--reboot-window: {error}") from None
+    window = None
+    if options.reboot_window:
+        from orchestra.objects.nodes.windows import parse_window
+
+        try:
+            window = parse_window(options.reboot_window)
+        except ValueError as error:
+            raise UsageError(f"--reboot-window: {error}") from None
     return MaintenanceSettings(options.auto_reboot, window, options.rebalance_interval, _demand_of(options))
 
 
@@ -60,6 +61,9 @@ def _demand_of(options: Any) -> DemandSettings | None:
         raise UsageError("--node-provider and --node-shapes need each other")
     if options.node_provider_timeout < 1:
         raise UsageError("--node-provider-timeout must be at least 1s, such as 15m")
+    import shlex
+    import shutil
+
     from orchestra.control.demand.shapes import parse_shapes
 
     try:

@@ -19,6 +19,10 @@ def process(session: Session) -> int:
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
+    if not config.live.value.etcd:
+        # `run_master` would import it too, but by then the cycle collector runs, which slows imports.
+        import orchestra.master.embedded  # noqa: F401
+
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading():
             await run_master(config.live, stop)

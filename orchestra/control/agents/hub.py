@@ -17,6 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.feed import Feed
+from orchestra.control.agents.first_token import FirstToken, no_token
 from orchestra.control.agents.image_peers import ImagePeers
 from orchestra.control.agents.inbox import Inbox, restart_seconds
 from orchestra.control.agents.lease_extension import LeaseExtension
@@ -37,7 +38,7 @@ from orchestra.control.agents.resource_feed import ResourceFeed
 from orchestra.control.agents.restores import restore_orders
 from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.route_feed import RouteFeed
-from orchestra.control.agents.session import AgentSession, FirstToken, no_token
+from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.tag_feed import TagFeed
 from orchestra.control.agents.usage import UsageQueries

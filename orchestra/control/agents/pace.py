@@ -10,6 +10,8 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
 
+# The most agents that one master serves.
+SESSIONS_MAX: Final = 10_000
 # A cluster with more nodes is large: all its masters hold agents' connections.
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A cluster that shrinks keeps its pace down to this share of the size that brought it.

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from orchestra.aio.rpc.contract import Origin
 from orchestra.aio.supervisor import Supervisor
+from orchestra.control.agents.first_token import FirstToken, no_token
 from orchestra.control.agents.line import Seat
 from orchestra.control.agents.node_clock import NodeClock
 from orchestra.control.agents.node_status import NodeStatusWriter
@@ -16,15 +17,6 @@ from orchestra.control.agents.pod_reports import PodReportWriter
 from orchestra.control.agents.registration import home_of
 from orchestra.control.agents.volume_reports import VolumeReportWriter
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
-
-# Returns the token that goes with the order of a pod. It is empty if the agent is to ask, or needs none.
-FirstToken = Callable[[core.Pod], bytes]
-
-
-def no_token(pod: core.Pod) -> bytes:
-    """The FirstToken of an agent that asks for all tokens."""
-    return b""
 
 
 class AgentSession:

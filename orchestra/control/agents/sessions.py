@@ -5,12 +5,12 @@ from typing import Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
+from orchestra.control.agents.pace import SESSIONS_MAX
 from orchestra.control.agents.registration import home_of
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
-SESSIONS_MAX: Final = 10_000
 # How long a new session of the same agent waits for its old one to end.
 REPLACE_SECONDS: Final = 5.0
 # How long after an agent was killed its stream may still look open, while its successor already dials.

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import AsyncGenerator
 from typing import Any, Final
 
 from orchestra.aio.loading import load
@@ -9,9 +10,11 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.insight.board import Board, Masters
+from orchestra.control.insight.history.answers import look_back
 from orchestra.control.insight.history.marking import Marker
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.sampling import Sampler
+from orchestra.control.insight.overview import overview
 from orchestra.control.insight.rights import Rights
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.pb import core
@@ -48,6 +51,14 @@ class Term:
                 sampler = Sampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
             await supervisor.failed()
+
+    def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
+        """Yields the updates of the current caller's overview. Raises: ApiError."""
+        return overview(self.board, request)
+
+    async def look_back(self, request: pb.HistoryRequest, now_seconds: float) -> pb.HistoryResponse:
+        """Returns the samples and marks that the current caller may see. Raises: ApiError."""
+        return await look_back(self._history, self._objects.kinds, request, now_seconds)
 
     async def why(self, ref: pb.Ref) -> pb.Explanation:
         """Explains an object to the current caller. Raises: ApiError."""

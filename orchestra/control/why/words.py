@@ -4,12 +4,7 @@ from orchestra.control.scheduling.advice.answer import Answer
 from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.reasons import nearest_text
 from orchestra.control.scheduling.advice.search import Advice
-from orchestra.control.scheduling.advice.words import some
-
-
-def as_sentence(text: str) -> str:
-    """Returns a text with a capital at its start."""
-    return text[:1].upper() + text[1:]
+from orchestra.control.scheduling.advice.words import as_sentence, some
 
 
 def nearest_of(answer: Answer) -> str:

@@ -5,7 +5,6 @@ import contextlib
 import errno
 import hashlib
 import os
-import shutil
 import threading
 import uuid
 from collections.abc import Callable, Container, Generator, Iterator
@@ -57,6 +56,8 @@ class Draft:
             raise Refusal(
                 413, "SIZE_INVALID", f"a blob has at most {BLOB_BYTES_MAX >> 30} GiB: split the layer"
             )
+        import shutil
+
         usage = shutil.disk_usage(self.path.parent)
         if usage.free - len(data) < (reserve := reserve_of(usage.total)):
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
@@ -128,6 +129,8 @@ class Disk:
         """Removes the drafts that an earlier process has left."""
         with self._lock:
             if self.has_old_drafts and self._drafts.exists():
+                import shutil
+
                 shutil.rmtree(self._drafts)
             self.has_old_drafts = False
 

@@ -1,9 +1,12 @@
 """When backups are taken, and where they go."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.base.records import dataclass
-from orchestra.objects.schedules import Schedule
+
+if TYPE_CHECKING:
+    from orchestra.objects.schedules import Schedule
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +34,7 @@ Location = Path | BucketAddress
 class BackupSettings:
     """The schedule, the location and the retention of backups."""
 
-    schedule: Schedule
+    schedule: "Schedule"
     location: Location
     # How many backups are kept. 0 keeps all.
     keep: int

@@ -39,6 +39,7 @@ from orchestra.master.processes.scrapes import merged
 from orchestra.master.processes.view import CONTROLLERS, EXCHANGE_SECONDS, View, Welcome
 from orchestra.master.run import STOP_GRACE_SECONDS, assemble, tune_process
 from orchestra.master.settings import MasterSettings
+from orchestra.master.splitting import load_runner
 from orchestra.pb import backups_v1_pb2 as backup
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.keys import MasterKeys
@@ -90,10 +91,11 @@ class Child:
             server.all_metrics = self._all_metrics
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
+                runner = await load_runner(parts)
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
-                supervisor.start("control-plane", parts.runner.run)
+                supervisor.start("control-plane", runner.run)
                 if welcome.has_own_plane:
-                    await parts.runner.warmed.wait()
+                    await runner.warmed.wait()
             else:
                 address = ""
                 server.serve_apart(lambda: backend.view.control_address, self._passing())

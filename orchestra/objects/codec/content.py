@@ -5,7 +5,6 @@ Equal values have equal bytes, so that objects compare with `==`, and a response
 
 import json
 import re
-from decimal import Decimal
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
@@ -65,5 +64,7 @@ def _with_go_numbers(value: Any) -> Any:
     if type(value) is int and value not in _INT64:
         value = float(value)
     if type(value) is float and value.is_integer() and abs(value) < 1e21:
+        from decimal import Decimal
+
         return int(Decimal(repr(value)))
     return value

@@ -1,7 +1,5 @@
 """Suggests fields for one that does not exist."""
 
-from difflib import get_close_matches
-
 from orchestra.objects.codec.schema import Field, Schema
 
 DEPTH_MAX = 3
@@ -20,6 +18,8 @@ def unknown_field(schema: Schema, key: str) -> str:
 
 def nearest(word: str, known: list[str]) -> str | None:
     """The known word that equals the given one but for case, or else the most similar one."""
+    from difflib import get_close_matches
+
     lowered = {name.lower(): name for name in known}
     word = word[:64].lower()
     if word in lowered:

@@ -2,12 +2,13 @@
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
-
-from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.objects.network import https
 from orchestra.pb import core, networking
+
+if TYPE_CHECKING:
+    from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
 # The labels of the Ingresses that `orchestra up` makes by itself.
 UP_LABELS: Final = {"app.kubernetes.io/managed-by": "orchestra-up"}

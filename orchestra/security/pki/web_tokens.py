@@ -1,23 +1,26 @@
-"""Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims."""
+"""Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims.
+
+joserfc is imported where it is used, because many masters never read a token, and it has 55 modules.
+"""
 
 import base64
 import json
 import uuid
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
-from joserfc import jws, jwt
-from joserfc.errors import JoseError
-from joserfc.jwk import ECKey
 
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import Unauthorized
 from orchestra.security.auth.model import service_account_user
 from orchestra.security.pki.keys import load_private
+
+if TYPE_CHECKING:
+    from joserfc.jwk import ECKey
 
 # The issuer. It is also an audience of the cluster's own API, and the only one that release 0.4.0 knows.
 AUDIENCE: Final = f"https://{CLUSTER_NAME}"
@@ -27,7 +30,6 @@ DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDI
 API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
 _ALGORITHM: Final = "ES256"
 _ECDSA: Final = ec.ECDSA(hashes.SHA256())
-_REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
 
 
 class Claims(NamedTuple):
@@ -95,13 +97,15 @@ def _part(data: bytes) -> bytes:
 
 def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     """Checks the signature, and nothing else. keys: by id. Raises: Unauthorized."""
+    from joserfc import jwt
+    from joserfc.errors import JoseError
 
-    def key_of(signed: Any) -> ECKey:
+    def key_of(signed: Any) -> "ECKey":
         # Not `keys[…]`: a protobuf map would add the key.
         return _key(keys.get(signed.headers()["kid"], b""))
 
     try:
-        found = jwt.decode(token, key_of, registry=_REGISTRY)
+        found = jwt.decode(token, key_of, algorithms=[_ALGORITHM])
         content, bound = found.claims, found.claims["kubernetes.io"]
         account = bound["serviceaccount"]
         pod, secret, node = (bound.get(each, {}) for each in ("pod", "secret", "node"))
@@ -139,5 +143,7 @@ def key_set(keys: Mapping[str, bytes]) -> dict[str, Any]:
 
 
 @lru_cache(maxsize=8)
-def _key(private_key: bytes) -> ECKey:
+def _key(private_key: bytes) -> "ECKey":
+    from joserfc.jwk import ECKey
+
     return ECKey.import_key(private_key)

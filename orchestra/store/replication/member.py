@@ -26,7 +26,6 @@ from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Entry, SnapshotMark
 from orchestra.store.replication.applier import Applier
-from orchestra.store.replication.backup import backup_parts
 from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.contact import Contact
 from orchestra.store.replication.driver import Driver, MemberRemoved
@@ -268,6 +267,9 @@ class Member(MemberView):
 
     async def snapshot_chunks(self) -> AsyncIterator[bytes]:
         """The bytes of a backup, with every write answered before the call. Raises: StoreUnavailable."""
+        # Imported here, because it needs `zipfile` and three libraries for compression.
+        from orchestra.store.replication.backup import backup_parts
+
         await self._requests.read_barrier()
         mark, machine = self._driver.state()
         for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):

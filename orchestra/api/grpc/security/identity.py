@@ -2,13 +2,12 @@
 
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterator
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.tokens import MOUNTED_SECONDS, check_terms, reviewed_request, signed_token
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
-from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.service_accounts import create_default_account
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject, Kind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.pods.service_accounts import (
@@ -27,6 +26,9 @@ from orchestra.security.access.gate import Gate
 from orchestra.security.access.trust import authorities_version
 from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
 
 log = get_logger("access")
 
@@ -48,7 +50,7 @@ def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
 class IdentityService:
     """Any master answers."""
 
-    def __init__(self, gate: Gate, objects: ObjectStore, hub: Callable[[], AgentHub | None]) -> None:
+    def __init__(self, gate: Gate, objects: ObjectStore, hub: "Callable[[], AgentHub | None]") -> None:
         self._hub = hub
         self._gate = gate
         self._keys = gate.keys
@@ -144,6 +146,9 @@ class IdentityService:
         except NotFound:
             if name != DEFAULT:
                 raise
+        # Imported here, so that the API starts without the controllers.
+        from orchestra.control.controllers.service_accounts import create_default_account
+
         # A new namespace's first pod may be faster than the controller.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)

@@ -8,9 +8,10 @@ from typing import Any, ClassVar, Final
 from orchestra.aio.turns import aside
 from orchestra.base.errors import Forbidden, NotSupported
 from orchestra.control.insight.rights import Rights, listing
+from orchestra.control.scheduling.advice.words import as_sentence
 from orchestra.control.why.asking import ask
 from orchestra.control.why.reading import Reading, TooLarge
-from orchestra.control.why.words import advice_of, as_sentence, obstacle_of
+from orchestra.control.why.words import advice_of, obstacle_of
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core

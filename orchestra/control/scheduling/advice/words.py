@@ -9,6 +9,11 @@ MIB: Final = 1 << 20
 _NAMES_MAX: Final = 3
 
 
+def as_sentence(text: str) -> str:
+    """Returns a text with a capital at its start."""
+    return text[:1].upper() + text[1:]
+
+
 def is_bytes(resource: str) -> bool:
     """Whether the amounts of a resource are bytes."""
     return resource in ("memory", "ephemeral-storage", "storage") or resource.startswith("hugepages-")

@@ -1,0 +1,163 @@
+"""Adds a new master to a running cluster, for `orchestra master --join`.
+
+`joining.bootstrap_of` imports this module only for that flag, because it needs the whole client.
+"""
+
+import asyncio
+from collections.abc import Awaitable
+from typing import TypeVar
+
+from orchestra.aio import notify
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import (
+    AlreadyExists,
+    ApiError,
+    NotSupported,
+    OrchestraError,
+    PreconditionFailed,
+    Unavailable,
+)
+from orchestra.base.log import get_logger
+from orchestra.client import Client, Credentials
+from orchestra.master.settings import MasterSettings
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.pki.certificates import pinned_authority
+from orchestra.store.raft.model import Configuration
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.membership import MemberInfo, encode
+
+log = get_logger("master")
+
+T = TypeVar("T")
+
+# The timeout for reaching the cluster, and for waiting until another learner is promoted.
+JOIN_SECONDS = 60.0
+JOIN_MS = (200, 2_000)
+# After this time without an answer there is a warning.
+WARN_SECONDS = 2.0
+
+
+async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
+    """Adds this master to a running cluster, as a learner, unless `orchestra member add` has done so."""
+    log.info("joining the cluster", masters=",".join(settings.join))
+    if not keys.has_keyring:
+        await _fetch_keys(settings, keys)
+    tls = keys.server_tls
+    credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
+    async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
+        answer = await _patiently(client, client.members(timeout=JOIN_SECONDS))
+        own = _named(answer, settings.name)
+        if own is None:
+            answer = await _add(client, settings)
+            own = _named(answer, settings.name)
+    if own is None:
+        raise OrchestraError(f"{settings.name} was added to the cluster and removed at once: try again")
+    if own.started:
+        raise _name_taken(settings)
+    if settings.peer_advertise not in own.peer_addresses:
+        raise OrchestraError(
+            f"{settings.name} was added with the peer address {','.join(own.peer_addresses)}, but listens at "
+            f"{settings.peer_advertise}: set --peer-listen (or --advertise) to that address, or remove the "
+            "member and add it again"
+        )
+    log.info("joined the cluster", cluster=answer.cluster, member=own.id, learner=own.learner)
+    return Bootstrap(answer.cluster, int(own.id, 16), settings.name, _configuration(answer))
+
+
+def _name_taken(settings: MasterSettings) -> OrchestraError:
+    return OrchestraError(
+        f"the cluster already has a master named {settings.name}, and {settings.data_dir} is empty: "
+        "choose another --name, or, if the disk of that master is lost, remove it first with: orchestra "
+        f"member remove {settings.name}"
+    )
+
+
+async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
+    """Gets the cluster's keys, by the join string or else by the peer rule."""
+    join = settings.join_string
+    credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
+    async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
+        try:
+            keys.adopt(
+                await _patiently(
+                    client, client.join_master(settings.name, keys.public_key, timeout=JOIN_SECONDS)
+                )
+            )
+        except NotSupported:
+            keys.stay_open()
+        except AlreadyExists:
+            raise _name_taken(settings) from None
+    # At once: the token may be used up.
+    await keys.save()
+
+
+async def _patiently(client: Client, call: Awaitable[T]) -> T:
+    """Warns when no master answers for WARN_SECONDS."""
+    asking = asyncio.ensure_future(call)
+    try:
+        await asyncio.wait((asking,), timeout=WARN_SECONDS)
+        if not asking.done():
+            notify.ready("waiting for a master to join")
+            log.warning(
+                "no master answers yet: check that these are API addresses of running masters",
+                masters=client.target,
+                seconds_max=JOIN_SECONDS,
+            )
+        return await asking
+    finally:
+        asking.cancel()
+
+
+async def _add(client: Client, settings: MasterSettings) -> api.MembersResponse:
+    """Adds this master. Waits while the cluster has another learner: it may have one at a time."""
+    backoff, logged = Backoff(*JOIN_MS), ""
+    try:
+        async with asyncio.timeout(JOIN_SECONDS):
+            while True:
+                try:
+                    return await client.add_member(settings.name, (settings.peer_advertise,))
+                except PreconditionFailed as error:
+                    members = (await client.members()).members
+                    if not any(member.learner for member in members):
+                        raise
+                    why: ApiError = error
+                except Unavailable as error:
+                    # The request may have been applied.
+                    why, answer = error, await client.members()
+                    if _named(answer, settings.name) is not None:
+                        return answer
+                if str(why) != logged:
+                    logged = str(why)
+                    log.info("waiting to join", why=why, seconds_max=JOIN_SECONDS)
+                await asyncio.sleep(backoff.next_ms() / 1000)
+    except TimeoutError:
+        raise OrchestraError(
+            f"could not join the cluster within {JOIN_SECONDS:g} s: {logged or 'no master answers'}; "
+            "see orchestra member list"
+        ) from None
+
+
+def _named(answer: api.MembersResponse, name: str) -> api.ClusterMember | None:
+    return next((member for member in answer.members if member.name == name), None)
+
+
+def _configuration(answer: api.MembersResponse) -> Configuration:
+    infos = [
+        MemberInfo(
+            int(member.id, 16),
+            member.name,
+            tuple(member.peer_addresses),
+            member.api_address,
+            member.etcd_address,
+            member.started,
+            is_learner=member.learner,
+            is_voter=not member.learner,
+        )
+        for member in answer.members
+    ]
+    return Configuration(
+        voters=frozenset(info.id for info in infos if info.is_voter),
+        learners=frozenset(info.id for info in infos if info.is_learner),
+        context=encode(infos),
+    )
