@@ -1,26 +1,19 @@
-"""Entry points of the agent's process: runs an agent, and cleans up after a killed one."""
+"""The entry point of the agent's process: runs an agent."""
 
 import asyncio
 import contextlib
 import os
-from pathlib import Path
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.descriptors import raise_open_files_limit
-from orchestra.base.errors import OrchestraError
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
 from orchestra_agent.agent import Agent
-from orchestra_agent.network import devices
-from orchestra_agent.network.layout import Names
 from orchestra_agent.node import memory
 from orchestra_agent.node.data_dir import FILES_UMASK, locked
 from orchestra_agent.runtime.contract import RuntimeLost
-from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
-from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes import node_logs
-from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
 log = get_logger("agent")
 
@@ -60,27 +53,3 @@ async def _restart_until_stopped(live: Live[AgentSettings], stop: asyncio.Event)
             async with asyncio.timeout(backoff.next_ms() / 1000):
                 await stop.wait()
                 return
-
-
-async def stop_leftovers(data_dir: Path) -> int:
-    """Ends the spawner, containers and network that a killed agent left.
-
-    Returns how many processes it killed. Raises: OrchestraError.
-    """
-    thaw_abandoned(data_dir / LOCK_FILE)
-    connection = await LocalRuntime.connect(data_dir)
-    if connection is not None:
-        await connection.close(stop=True)
-    killed = await asyncio.to_thread(clear_leftovers, data_dir)
-    await asyncio.to_thread(remove_network, data_dir)
-    return killed
-
-
-def remove_network(data_dir: Path) -> None:
-    """Removes a node's devices, routes and nftables rules. Blocks. Raises: OrchestraError."""
-    files = SpawnerFiles(data_dir)
-    try:
-        if files.tag.exists() or files.tag_copy.exists():
-            devices.remove(Names(files.node_tag()))
-    except OSError as error:
-        raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

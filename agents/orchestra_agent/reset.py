@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import VOLUMES_FOLDER
-from orchestra_agent.main import stop_leftovers
+from orchestra_agent.leftovers import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.layout import Names
 from orchestra_agent.node.data_dir import NETWORK_FILE, locked

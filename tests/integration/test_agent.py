@@ -15,7 +15,8 @@ import pytest
 from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.agent import Agent
-from orchestra_agent.main import run_agent, stop_leftovers
+from orchestra_agent.leftovers import stop_leftovers
+from orchestra_agent.main import run_agent
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.simulated import run_simulated

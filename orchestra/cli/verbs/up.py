@@ -2,10 +2,8 @@
 
 import asyncio
 import os
-import sys
 import time
 from collections.abc import Sequence
-from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -29,47 +27,20 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON, registries_file
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.up_progress import Progress, run_and_report
 from orchestra.cli.verbs.up_report import print_state
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
+from orchestra.hosts.local.hibernation import hibernate_when_idle
 from orchestra.hosts.local.names import Names
 from orchestra.hosts.local.own_haproxy import OwnHAProxy
 from orchestra.hosts.local.readiness import wait_for_nodes
+from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.local.running import deploy, keep_running
 from orchestra.hosts.local.shortcomings import find_shortcomings
 from orchestra.objects.kinds import ApiObject
 
 if TYPE_CHECKING:
     from orchestra.client import Client
-
-
-class _Progress:
-    """Prints progress. On a terminal, a line of `show` replaces the one before."""
-
-    def __init__(self) -> None:
-        self._live = sys.stdout.isatty()
-        self._began = time.monotonic()
-        self._shown = ""
-
-    def say(self, line: str) -> None:
-        """Prints a permanent line."""
-        self.clear()
-        print(f"[{time.monotonic() - self._began:5.1f}s] {line}", flush=True)
-
-    def show(self, line: str) -> None:
-        """Prints a temporary line, if it has changed."""
-        if line == self._shown:
-            return
-        self._shown = line
-        if self._live:
-            print(f"\r\x1b[K[{time.monotonic() - self._began:5.1f}s] {line}", end="", flush=True)
-        else:
-            print(f"[{time.monotonic() - self._began:5.1f}s] {line}", flush=True)
-
-    def clear(self) -> None:
-        """Removes the temporary line."""
-        if self._live and self._shown:
-            print("\r\x1b[K", end="", flush=True)
-        self._shown = ""
 
 
 def process(session: Session) -> int:
@@ -158,8 +129,8 @@ def _objects(session: Session) -> list[ApiObject] | None:
 
 async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Event) -> int:
     options = session.options
-    progress = _Progress()
-    cluster = LocalCluster(
+    progress = Progress(time.monotonic())
+    cluster = ResumableCluster(
         options.agents,
         masters=options.masters,
         data_dir=Path(options.data_dir) if options.data_dir else None,
@@ -183,28 +154,22 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
         verbosity=options.v,
         report=progress.say,
     )
-    failed = False
-    try:
-        async with cluster, aclosing(OwnHAProxy(progress.say)) as haproxy:
-            progress.say(
-                f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
-                f"logs in {cluster.data_dir}"
-            )
-            parts = session, cluster, progress, haproxy
-            await keep_running(cluster, stop, partial(_bring_up, *parts, objects), partial(_serve, *parts))
-            progress.say("stopping")
-    except OrchestraError as error:
-        progress.clear()
-        print(f"error: {error}", file=sys.stderr)
-        failed = True
-    progress.say("stopped" if cluster.data_dir.exists() else "stopped: no process, port or file is left")
-    return 1 if failed else 0
+
+    async def work(haproxy: OwnHAProxy) -> None:
+        progress.say(
+            f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
+            f"logs in {cluster.data_dir}"
+        )
+        parts = session, cluster, progress, haproxy
+        await keep_running(cluster, stop, partial(_bring_up, *parts, objects), partial(_serve, *parts, stop))
+
+    return await run_and_report(cluster, progress, work)
 
 
 async def _bring_up(
     session: Session,
     cluster: LocalCluster,
-    progress: _Progress,
+    progress: Progress,
     haproxy: OwnHAProxy,
     objects: Sequence[ApiObject],
 ) -> None:
@@ -224,18 +189,25 @@ async def _bring_up(
         await print_state(client, cluster, by_name)
 
 
-async def _serve(session: Session, cluster: LocalCluster, progress: _Progress, haproxy: OwnHAProxy) -> None:
+async def _serve(
+    session: Session, cluster: ResumableCluster, progress: Progress, haproxy: OwnHAProxy, stop: asyncio.Event
+) -> None:
     """What `up` does while the cluster runs."""
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
-        names = Names(client, haproxy, progress.say, makes=session.options.localhost)
-        watch = [_watch(session, cluster, progress, client, names)] if session.options.watch else []
-        await first_of(haproxy.run(client), *watch)
+        if session.options.watch:
+            names = Names(client, haproxy, progress.say, makes=session.options.localhost)
+            work = _watch(session, cluster, progress, client, names)
+        else:
+            work = hibernate_when_idle(
+                cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
+            )
+        await first_of(haproxy.run(client), work)
 
 
 async def _watch(
-    session: Session, cluster: LocalCluster, progress: _Progress, client: "Client", names: Names
+    session: Session, cluster: LocalCluster, progress: Progress, client: "Client", names: Names
 ) -> None:
     from orchestra.cli.errors import sentences
     from orchestra.cli.images.shipping import shipping

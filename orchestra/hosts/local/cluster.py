@@ -134,6 +134,10 @@ class LocalCluster:
         for number in range(1, self._agent_count + 1):
             await self._run(self._agent(number))
 
+    def members(self) -> list[LocalProcess]:
+        """The masters and the agents."""
+        return [*self.masters.values(), *self.agents.values()]
+
     @property
     def master(self) -> LocalProcess | None:
         """The first master."""
@@ -242,6 +246,9 @@ class LocalCluster:
 
     async def _run(self, member: LocalProcess) -> None:
         await member.spawn()
+        self._start_watching(member)
+
+    def _start_watching(self, member: LocalProcess) -> None:
         member.watcher = asyncio.create_task(self._watch(member), name=f"up/{member.name}")
 
     async def _watch(self, member: LocalProcess) -> None:
@@ -250,7 +257,6 @@ class LocalCluster:
         failures = 0
         while True:
             assert member.process is not None
-            since = time.monotonic()
             code = await member.process.wait()
             member.close_stdin()
             if member.stopping:
@@ -258,7 +264,7 @@ class LocalCluster:
             how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
             log_tail = f"; its log ends with:\n{member.log_tail()}" if code > 0 else ""
             self._report(f"{member.name} {how}{log_tail}")
-            uptime = time.monotonic() - since
+            uptime = time.monotonic() - member.started_at
             failures = failures + 1 if code > 0 and uptime < MASTER_TRY_SECONDS else 0
             if uptime > HEALTHY_SECONDS:
                 backoff.reset()
@@ -316,8 +322,7 @@ class LocalCluster:
 
     def pids(self) -> list[int]:
         """The ids of all processes of the cluster, with those of pods."""
-        members = (*self.masters.values(), *self.agents.values())
-        return [pid for member in members for pid in self._processes_of(member)]
+        return [pid for member in self.members() for pid in self._processes_of(member)]
 
     def _processes_of(self, member: LocalProcess) -> list[int]:
         """A process and its descendants. An ordinary user's spawner is no child of its agent."""
@@ -354,7 +359,7 @@ class LocalCluster:
 
     async def _clear_leftovers(self) -> None:
         """Stops pods of agents that were killed and not restarted."""
-        from orchestra_agent.main import stop_leftovers
+        from orchestra_agent.leftovers import stop_leftovers
 
         for agent in self.agents.values():
             stopped = await stop_leftovers(self.data_dir / agent.name)

@@ -30,6 +30,15 @@ class OwnHAProxy:
     def __init__(self, say: Callable[[str], None], archive: "Archive | None" = None) -> None:
         self._say, self._archive = say, archive
         self._providing: asyncio.Task[bool] | None = None
+        self._is_running = False
+        # Whether `run` waits for the cluster's first route.
+        self.awaits_route = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it is looking for HAProxy or downloading it."""
+        is_providing = self._providing is not None and not self._providing.done()
+        return is_providing or (self._is_running and not self.awaits_route)
 
     async def provide(self) -> bool:
         """Returns whether the machine has HAProxy, after one try to download it. A failure is said once."""
@@ -38,17 +47,21 @@ class OwnHAProxy:
 
     async def run(self, client: "Client") -> None:
         """Provides HAProxy as soon as a node asks for it, and renews a downloaded one that runs. Endless."""
+        self._is_running = True
         if await self._is_ours_to_provide():
+            self.awaits_route = True
             proxies = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
             await first_of(
                 follow(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
                 follow(client, POD, "kube-system", bool, None, labels=proxies),
             )
+            self.awaits_route = False
             if await self.provide() and await self._is_ours_to_provide():
                 try:
                     await self._install()
                 except OrchestraError as error:
                     self._say(f"warning: cannot look for security fixes of HAProxy: {error}")
+        self._is_running = False
         await asyncio.Event().wait()
 
     async def aclose(self) -> None:

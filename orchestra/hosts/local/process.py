@@ -2,15 +2,19 @@
 
 import asyncio
 import os
+import signal
 import sys
+import time
 from collections.abc import Sequence
 from dataclasses import field
 from pathlib import Path
+from typing import Self, TypedDict
 
 from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import PREFIXES
 
 LOG_TAIL_BYTES = 64 << 10
+_ADOPTED_POLL_SECONDS = 0.02
 
 
 def descendants(root: int) -> list[int]:
@@ -32,6 +36,47 @@ def descendants(root: int) -> list[int]:
     return found
 
 
+class AdoptedProcess:
+    """A child that this process started before an exec. It stands in for asyncio's Process, which is lost."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        # The exit code, or the negative number of the signal that ended it. `wait` sets it.
+        self.returncode: int | None = None
+
+    async def wait(self) -> int:
+        """Returns `returncode` once the process has ended."""
+        # It polls, because the event loop owns SIGCHLD, and not every Python has `os.pidfd_open`.
+        while self.returncode is None:
+            exited, status = os.waitpid(self.pid, os.WNOHANG)  # noqa: ASYNC222 - it does not block
+            if exited:
+                self.returncode = os.waitstatus_to_exitcode(status)
+            else:
+                await asyncio.sleep(_ADOPTED_POLL_SECONDS)
+        return self.returncode
+
+    def terminate(self) -> None:
+        """Sends SIGTERM, unless the process has ended."""
+        if self.returncode is None:
+            os.kill(self.pid, signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Sends SIGKILL, unless the process has ended."""
+        if self.returncode is None:
+            os.kill(self.pid, signal.SIGKILL)
+
+
+class ProcessState(TypedDict):
+    """A running LocalProcess, as JSON. The fields are explained there."""
+
+    name: str
+    arguments: list[str]
+    log_path: str
+    pid: int
+    stdin: int
+    started_at: float
+
+
 @dataclass(slots=True)
 class LocalProcess:
     """A master's or an agent's process, across its restarts."""
@@ -41,11 +86,13 @@ class LocalProcess:
     log_path: Path
     # The first and the longest back-off between restarts. With None the process is not restarted.
     restart_ms: tuple[int, int] | None
-    process: asyncio.subprocess.Process | None = None
+    process: asyncio.subprocess.Process | AdoptedProcess | None = None
     # The write end of its standard input: the process stops when it is closed.
     stdin: int = -1
     stopping: bool = False
     restarts: int = 0
+    # When the running process was started, on the monotonic clock.
+    started_at: float = 0.0
     watcher: asyncio.Task[None] | None = None
     started: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -78,7 +125,29 @@ class LocalProcess:
         finally:
             os.close(read_end)
         self.stdin = write_end
+        self.started_at = time.monotonic()
         self.started.set()
+
+    def state(self) -> ProcessState:
+        """What `adopted` needs after an exec."""
+        return ProcessState(
+            name=self.name,
+            arguments=list(self.arguments),
+            log_path=str(self.log_path),
+            pid=self.pid,
+            stdin=self.stdin,
+            started_at=self.started_at,
+        )
+
+    @classmethod
+    def adopted(cls, state: ProcessState, restart_ms: tuple[int, int]) -> Self:
+        """Takes over a child that this process started before an exec."""
+        member = cls(state["name"], state["arguments"], Path(state["log_path"]), restart_ms)
+        member.process = AdoptedProcess(state["pid"])
+        member.stdin = state["stdin"]
+        member.started_at = state["started_at"]
+        member.started.set()
+        return member
 
     def close_stdin(self) -> None:
         """Has the process stop by itself."""

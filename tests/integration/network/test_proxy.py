@@ -20,7 +20,7 @@ from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from orchestra_agent.edge.manifest import USER
-from orchestra_agent.main import stop_leftovers
+from orchestra_agent.leftovers import stop_leftovers
 from orchestra_agent.reset import reset
 from orchestra_agent.services.sockets import bind_error
 from scripts.load import Caller, Load, ask

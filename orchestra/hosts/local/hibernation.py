@@ -1,0 +1,111 @@
+"""Frees the memory of `orchestra up` while its cluster runs and needs nothing.
+
+Python cannot unload modules. So `up` saves the state of its cluster, and replaces itself (exec) with the
+small program `waiter.py`. The process stays the same, with its children, their pipes and its locks. When
+there is work, the waiter executes `orchestra.cli.verbs.up_resume`, which loads the state and continues: it
+restarts a process, downloads HAProxy or stops the cluster. Then it hibernates again.
+"""
+
+import asyncio
+import json
+import os
+import signal
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NoReturn, TypedDict
+
+from orchestra.base.log import get_logger
+from orchestra.hosts.local.own_haproxy import OwnHAProxy
+from orchestra.hosts.local.resumable import ClusterState, ResumableCluster
+
+log = get_logger("up")
+
+_WAITER: Final = Path(__file__).with_name("waiter.py")
+_RESUME_MODULE: Final = "orchestra.cli.verbs.up_resume"
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+_CHECK_SECONDS: Final = 1.0
+# Long enough for the event loop to handle a signal that arrived before it was blocked.
+_SIGNAL_SECONDS: Final = 0.01
+
+
+class SavedState(TypedDict):
+    """All that `up` needs after a hibernation."""
+
+    cluster: ClusterState
+    # Whether `OwnHAProxy.run` still has to wait for the cluster's first route.
+    awaits_route: bool
+    # When `up` began, on the monotonic clock. Each line of progress shows the time since then.
+    began: float
+    verbosity: int
+
+
+async def hibernate_when_idle(
+    cluster: ResumableCluster, haproxy: OwnHAProxy, stop: asyncio.Event, *, began: float, verbosity: int
+) -> None:
+    """Replaces this program with the waiter as soon as there is no work. It never returns."""
+
+    def is_idle() -> bool:
+        has_route = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
+        return cluster.is_steady and not haproxy.is_busy and not has_route and not stop.is_set()
+
+    while True:
+        await asyncio.sleep(_CHECK_SECONDS)
+        if not is_idle():
+            continue
+        # A blocked signal stays pending across exec, so a Ctrl-C is neither lost nor fatal.
+        signal.pthread_sigmask(signal.SIG_BLOCK, _STOP_SIGNALS)
+        try:
+            await asyncio.sleep(_SIGNAL_SECONDS)
+            if is_idle():
+                state = SavedState(
+                    cluster=cluster.state(),
+                    awaits_route=haproxy.awaits_route,
+                    began=began,
+                    verbosity=verbosity,
+                )
+                _exec_waiter(cluster, state, _route_files(cluster) if haproxy.awaits_route else ())
+        except OSError as error:
+            log.info("cannot hibernate: keeping the memory", why=error)
+            break
+        finally:
+            unblock_stop_signals()
+    await asyncio.Event().wait()
+
+
+def _route_files(cluster: ResumableCluster) -> list[Path]:
+    """The files in which the agents store their routes. An agent without routes has none."""
+    return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
+
+
+def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Sequence[Path]) -> NoReturn:
+    """Raises: OSError."""
+    with tempfile.TemporaryFile("w+") as file:
+        json.dump(state, file)
+        file.seek(0)
+        descriptors = [file.fileno(), *cluster.descriptors()]
+        pids = ",".join(str(member.pid) for member in cluster.members())
+        waiter = [sys.executable, "-I", "-S", "-X", "utf8", str(_WAITER), "orchestra up", pids]
+        resume = [sys.executable, "-P", "-X", "utf8", "-m", _RESUME_MODULE, str(file.fileno())]
+        sys.stdout.flush()
+        sys.stderr.flush()
+        try:
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, True)
+            os.execv(sys.executable, [*waiter, *map(str, wake_files), "--", *resume])
+        finally:
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, False)
+
+
+def load_state(descriptor: int) -> SavedState:
+    """Reads the state from the file that `hibernate_when_idle` has left open, and closes that."""
+    with open(descriptor) as file:
+        state: SavedState = json.load(file)
+    return state
+
+
+def unblock_stop_signals() -> None:
+    """Lets SIGINT and SIGTERM arrive again. After a hibernation, call it once they have their handlers."""
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)

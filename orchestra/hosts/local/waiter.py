@@ -1,0 +1,54 @@
+"""The small program that `orchestra up` turns into while its cluster runs. See `hibernation.py`.
+
+It runs with `python -I -S`, and imports nothing of Orchestra. It sleeps until there is work, and then
+executes the full program again. Its arguments are:
+
+    TITLE  PID,PID,...  FILE...  --  COMMAND...
+
+TITLE is for people who read `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
+processes has exited, or when one of the files exists. The caller has blocked both signals, and they
+stay blocked.
+"""
+
+import os
+import signal
+import sys
+
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+_FILE_POLL_SECONDS = 0.5
+
+
+def _has_exited(pid: int) -> bool:
+    # WNOWAIT leaves the exit status for the full program to collect.
+    return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+
+def _wait_for_work(pids: list[int], files: list[str]) -> None:
+    signals = (*_STOP_SIGNALS, signal.SIGCHLD)
+    signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+    while not any(map(_has_exited, pids)) and not any(map(os.path.exists, files)):
+        arrived = signal.sigtimedwait(signals, _FILE_POLL_SECONDS) if files else signal.sigwaitinfo(signals)
+        if arrived is not None and arrived.si_signo in _STOP_SIGNALS:
+            # It is pending again, until the full program has installed its handlers.
+            os.kill(os.getpid(), arrived.si_signo)
+            break
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGCHLD,))
+
+
+def main(arguments: list[str]) -> None:
+    """Waits for work, and executes the command."""
+    separator = arguments.index("--")
+    _title, pids, *files = arguments[:separator]
+    command = arguments[separator + 1 :]
+    # So that `pkill orchestra` and `top` still know the process by its name.
+    try:
+        with open("/proc/self/comm", "w") as name:
+            name.write("orchestra")
+    except OSError:
+        pass  # /proc may be read-only in a container, and the name is only a convenience.
+    _wait_for_work([int(pid) for pid in pids.split(",")], files)
+    os.execv(command[0], command)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
