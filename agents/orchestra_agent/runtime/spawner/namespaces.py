@@ -7,11 +7,13 @@ from collections.abc import Sequence
 
 from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import close_all
-from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
+
+    # Not at run time: a spawner imports this module before it executes itself again (see `own_program`).
+    from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 # Has the pid of a process that is in its own mount namespace already, also after an exec (see `own_program`).
 _ENTERED = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
