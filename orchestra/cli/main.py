@@ -341,7 +341,9 @@ def _help(verb: str, rest: list[str]) -> str:
 
 if __name__ == "__main__":
     from orchestra.base.exiting import skip_last_collections
+    from orchestra.base.fast_imports import use_fast_imports
 
     pause_collections()
+    use_fast_imports()
     skip_last_collections()
     sys.exit(main())

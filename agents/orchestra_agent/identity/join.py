@@ -10,11 +10,13 @@ This is only the entry point, which makes the imports of `join_request.py` cheap
 import sys
 
 from orchestra.base.exiting import skip_last_collections
+from orchestra.base.fast_imports import use_fast_imports
 from orchestra.base.lazy_protobuf import defer_python_messages
 from orchestra.base.starting import pause_collections
 
 if __name__ == "__main__":
     pause_collections()
+    use_fast_imports()
     skip_last_collections()
     defer_python_messages()
     from orchestra_agent.identity.join_request import main

@@ -1,0 +1,74 @@
+"""Imports Orchestra's own modules with fewer steps than Python's general machinery takes.
+
+For each module Python asks several finders, checks the folder for changes, tries several suffixes, and works
+out the path of the cached bytecode twice. A master imports about 800 of our modules, and this shortcut saves
+a tenth of that time.
+
+It only handles the usual case: a plain `.py` file whose cached bytecode is up to date. Everything else, such
+as a package or an edited file, is left to Python, which also writes the cache.
+"""
+
+import marshal
+import os
+import struct
+import sys
+from collections.abc import Sequence
+from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
+from importlib.util import MAGIC_NUMBER
+from types import CodeType
+
+_PACKAGES = ("orchestra.", "orchestra_agent.")
+# A .pyc file begins with the magic number, flags, and the source's modification time and size.
+# Source: PEP 552.
+_HEADER = struct.Struct("<4sIII")
+_UINT32 = 0xFFFFFFFF
+
+
+class _CachedLoader(SourceFileLoader):
+    """Loads a module from the file `cached` if that begins with `header`."""
+
+    cached: str
+    header: bytes
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        try:
+            with open(self.cached, "rb", buffering=0) as file:
+                data = file.readall()
+        except OSError:
+            return super().get_code(fullname)
+        if data.startswith(self.header):
+            code: CodeType = marshal.loads(memoryview(data)[_HEADER.size :])
+            # After the folder has been moved, Python's loader corrects the paths for tracebacks.
+            if code.co_filename == self.path:
+                return code
+        return super().get_code(fullname)
+
+
+class _OwnModuleFinder:
+    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
+        if not path or not name.startswith(_PACKAGES):
+            return None
+        folder = path[0] + os.sep
+        stem = name.rpartition(".")[2]
+        source = f"{folder}{stem}.py"
+        try:
+            status = os.stat(source)
+        except OSError:
+            return None
+        loader = _CachedLoader(name, source)
+        loader.cached = f"{folder}__pycache__{os.sep}{stem}.{sys.implementation.cache_tag}.pyc"
+        loader.header = _HEADER.pack(
+            MAGIC_NUMBER, 0, int(status.st_mtime) & _UINT32, status.st_size & _UINT32
+        )
+        spec = ModuleSpec(name, loader, origin=source)
+        spec.has_location = True
+        spec.cached = loader.cached
+        return spec
+
+
+def use_fast_imports() -> None:
+    """Installs the shortcut. Only a program's entry point may call this."""
+    # With these options the cache has other names.
+    if not sys.flags.optimize and sys.pycache_prefix is None:
+        # Before Python's own finders, but after the one of `orchestra.moved`.
+        sys.meta_path.insert(sys.meta_path.index(BuiltinImporter), _OwnModuleFinder())
