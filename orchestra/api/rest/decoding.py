@@ -15,7 +15,6 @@ from orchestra.objects.generic.strict import wrong_kind
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
 from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
@@ -61,6 +60,9 @@ def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[_Remark
 
 
 def _parsed_yaml(body: bytes, values_max: int) -> tuple[Any, list[_Remark]]:
+    # Imported here, because most clients send no YAML, and the first request should not wait for it.
+    from orchestra.objects.syntax.documents import read_value
+
     repeated: list[TreeProblem] = []
     try:
         value = read_value(body, repeated)

@@ -13,7 +13,6 @@ from google.protobuf.message import Message
 from orchestra.api.rest.status import NotAcceptable
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.codec.text import json_of
-from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import Status
 
@@ -100,6 +99,8 @@ def _quality(options: dict[str, str]) -> float:
 def document(form: Format, value: Any) -> bytes:
     """Encodes a JSON value as YAML if the client wants that, and else as JSON."""
     if form.media == YAML:
+        from orchestra.objects.syntax.yaml_writer import yaml_text
+
         return yaml_text(value).encode()
     if form.pretty:
         return json.dumps(value, indent=2, ensure_ascii=False).encode()
