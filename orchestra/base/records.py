@@ -140,6 +140,10 @@ def _set_state(self: Any, state: list[object]) -> None:
         object.__setattr__(self, each.name, value)
 
 
+def _placeholder_init(self: object) -> None:
+    """Stands in for `__init__` while the standard decorator works on a class."""
+
+
 def _lazy_dataclass(
     cls: Any = None,
     /,
@@ -160,6 +164,9 @@ def _lazy_dataclass(
         return dataclasses.dataclass(**options, kw_only=kw_only, slots=slots)(cls)
     # Without a docstring, the standard decorator derives one with the slow `inspect.signature`.
     cls.__doc__ = cls.__doc__ or cls.__name__
+    if "__init__" not in vars(cls):
+        # Python 3.14.1 cannot add slots to a class that has only the `__init__` of `object`.
+        cls.__init__ = _placeholder_init
     cls = dataclasses.dataclass(init=False, repr=False, eq=False, kw_only=kw_only, slots=slots)(cls)
     for option, value in {"init": True, "repr": True, **options}.items():
         setattr(cls.__dataclass_params__, option, value)
@@ -175,7 +182,7 @@ def _lazy_dataclass(
         cls.__hash__ = None
     for name in methods:
         # A class's own methods stay. Python sets `__hash__` to None in a class that defines only `__eq__`.
-        if vars(cls).get(name) is None:
+        if vars(cls).get(name) in (None, _placeholder_init):
             setattr(cls, name, _LazyMethod(cls, name))
     if frozen:
         _freeze(cls, slots)
