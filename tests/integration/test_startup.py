@@ -1,0 +1,85 @@
+"""What a master and an agent import. Each module costs about 0.3 ms of every start.
+
+If a limit fails, import the new code where it is first used, or with `orchestra.aio.loading.load`. Raise the
+limit only for code that every start needs. `./scripts/bench startup` measures the time.
+"""
+
+import asyncio
+import os
+import subprocess
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.readiness import is_ready
+from orchestra.objects.kinds import NODE
+from tests.integration.clusters import PATIENT, patient_client, until_objects
+from tests.integration.objects.test_imports import loaded_by
+
+_PRINTS_ITS_MODULES = (
+    "import sys; from orchestra.cli.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
+)
+_UNUSED_LIBRARIES = {"aiohttp", "dnslib", "grpc", "h11", "joserfc", "yaml", "zipfile"}
+
+
+def count_own(modules: set[str]) -> int:
+    return sum(name.startswith("orchestra") for name in modules)
+
+
+@asynccontextmanager
+async def recording(modules: set[str], *words: str) -> AsyncIterator[None]:
+    """Runs a master or an agent during the block, and then adds all that it has imported to `modules`."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-c", _PRINTS_ITS_MODULES, *words, "--with-parent"),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        env={**os.environ, "ORCHESTRA_RPC_ENGINE": "http2"},
+    )
+    try:
+        yield
+    finally:
+        process.stdin.close()
+        printed, _ = await process.communicate()
+    assert process.returncode == 0
+    modules.update(printed.decode().split())
+
+
+async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
+    server = f"127.0.0.1:{free_port()}"
+    master: set[str] = set()
+    agent: set[str] = set()
+    async with (
+        recording(master, "master", f"--listen={server}", f"--data-dir={tmp_path / 'm1'}", PATIENT),
+        recording(
+            agent, "agent", "--name=n1", f"--master={server}", f"--data-dir={tmp_path / 'n1'}", "--stop-pods"
+        ),
+        patient_client(server) as client,
+    ):
+        await until_objects(client, NODE, "", lambda nodes: any(map(is_ready, nodes.values())))
+
+    assert "orchestra.master.leading" in master
+    assert (
+        master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
+        == set()
+    )
+    assert count_own(master) <= 910
+    assert "orchestra_agent.agent" in agent
+    assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
+    assert count_own(agent) <= 385
+
+
+def test_a_master_answers_without_its_control_plane() -> None:
+    loaded = loaded_by("import orchestra.cli.daemons.master, orchestra.master.run, orchestra.master.embedded")
+    control_plane = {
+        "orchestra.control.agents.hub",
+        "orchestra.control.controllers.contract",
+        "orchestra.control.scheduling",
+    }
+    assert loaded & control_plane == set()
+    assert count_own(loaded) <= 600
+
+
+def test_the_rest_api_loads_without_yaml() -> None:
+    assert "yaml" not in loaded_by("import orchestra.api.rest.assembly")
