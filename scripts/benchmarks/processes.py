@@ -1,6 +1,7 @@
 """Resource usage of a process, read from /proc."""
 
 import os
+import time
 from pathlib import Path
 
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -16,6 +17,12 @@ def disk_bytes(pid: int) -> int:
     """Bytes that the process has written to disks since its start."""
     lines = Path(f"/proc/{pid}/io").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
+
+
+def exact_cpu_seconds(pid: int) -> float:
+    """Processor time used since the start, finer than the ticks of `cpu_seconds`. Raises: OSError."""
+    # The id of the clock, as clock_getcpuclockid(3) returns it. Python lacks that function.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def cpu_seconds(pid: int, *, children: bool = False) -> float:

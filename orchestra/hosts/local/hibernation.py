@@ -80,7 +80,7 @@ def _route_files(cluster: ResumableCluster) -> list[Path]:
 
 
 def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Sequence[Path]) -> NoReturn:
-    """Raises: OSError."""
+    """Saves the state in an open file, and executes the waiter. Raises: OSError."""
     with tempfile.TemporaryFile("w+") as file:
         json.dump(state, file)
         file.seek(0)
