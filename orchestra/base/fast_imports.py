@@ -5,7 +5,7 @@ out the path of the cached bytecode twice. A master imports about 800 of our mod
 a tenth of that time.
 
 It only handles the usual case: a plain `.py` file whose cached bytecode is up to date. Everything else, such
-as a package or an edited file, is left to Python, which also writes the cache.
+as an edited file, is left to Python, which also writes the cache.
 """
 
 import marshal
@@ -48,22 +48,30 @@ class _OwnModuleFinder:
     def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
         if not path or not name.startswith(_PACKAGES):
             return None
-        folder = path[0] + os.sep
         stem = name.rpartition(".")[2]
-        source = f"{folder}{stem}.py"
-        try:
-            status = os.stat(source)
-        except OSError:
-            return None
-        loader = _CachedLoader(name, source)
-        loader.cached = f"{folder}__pycache__{os.sep}{stem}.{sys.implementation.cache_tag}.pyc"
-        loader.header = _HEADER.pack(
-            MAGIC_NUMBER, 0, int(status.st_mtime) & _UINT32, status.st_size & _UINT32
-        )
-        spec = ModuleSpec(name, loader, origin=source)
-        spec.has_location = True
-        spec.cached = loader.cached
+        spec = _spec_of(name, path[0], stem)
+        if spec is None:
+            package_folder = f"{path[0]}{os.sep}{stem}"
+            spec = _spec_of(name, package_folder, "__init__")
+            if spec is not None:
+                spec.submodule_search_locations = [package_folder]
         return spec
+
+
+def _spec_of(name: str, folder: str, stem: str) -> ModuleSpec | None:
+    """Returns the spec of the module in the file `stem`.py, or None if the folder has no such file."""
+    source = f"{folder}{os.sep}{stem}.py"
+    try:
+        status = os.stat(source)
+    except OSError:
+        return None
+    loader = _CachedLoader(name, source)
+    loader.cached = f"{folder}{os.sep}__pycache__{os.sep}{stem}.{sys.implementation.cache_tag}.pyc"
+    loader.header = _HEADER.pack(MAGIC_NUMBER, 0, int(status.st_mtime) & _UINT32, status.st_size & _UINT32)
+    spec = ModuleSpec(name, loader, origin=source)
+    spec.has_location = True
+    spec.cached = loader.cached
+    return spec
 
 
 def use_fast_imports() -> None:
