@@ -3,13 +3,15 @@
 A ping and a heartbeat each cost about 0.1 ms, so those of a small cluster would take a core at 5,000 nodes.
 """
 
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
+from orchestra.base.records import dataclass
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
 
+# The most agents that one master serves.
+SESSIONS_MAX: Final = 10_000
 # A cluster with more nodes is large: all its masters hold agents' connections.
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A cluster that shrinks keeps its pace down to this share of the size that brought it.
