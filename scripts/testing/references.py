@@ -1,11 +1,20 @@
 """Finds the tests that use a file for which no coverage is recorded: a helper of tests, a script, an example or data.
 
-Such files are used by name, so it follows the names in the text of tests and scripts. A false match only runs more.
+Such files are used by name, so it follows the imports and the strings of tests and scripts. A false match only
+runs more tests.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping
 from pathlib import PurePosixPath
+
+_DOCSTRING_OR_COMMENT = re.compile(r'^ *(""".*?"""|#[^\n]*)', re.MULTILINE | re.DOTALL)
+_FROM_IMPORT = re.compile(r"^ *from ([\w.]+) import (\([^)]*|.*)", re.MULTILINE)
+# Our modules are also named in `import` statements, in strings and after `python -m`.
+_MODULE = re.compile(r"\b(?:orchestra|orchestra_agent|scripts|tests)(?:\.\w+)+")
+# The last word of a string, or a path within a command.
+_FILE = re.compile(r'(?<=[" ])[\w./-]+(?=")|(?<![\w./-])[\w.-]*/[\w./-]+')
 
 
 def is_test(path: str) -> bool:
@@ -17,43 +26,55 @@ def module_name(path: str) -> str:
     return path.removeprefix("agents/").removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
-def imports(text: str, path: str) -> bool:
-    """Tells whether a text imports the Python file at `path`, or names it as a module."""
-    module = module_name(path)
-    package, _, name = module.rpartition(".")
-    if module in text and re.search(rf"\b{re.escape(module)}\b(?!\.)", text):
-        return True
-    opening = f"from {package} import "
-    return opening in text and re.search(rf"{re.escape(opening)}(\([^)]*|.*)\b{name}\b", text) is not None
+class References:
+    """An index of the modules and files that each of some texts names, outside of comments and docstrings."""
 
+    def __init__(self, texts: Mapping[str, str]) -> None:
+        self._paths = list(texts)
+        self._importers: dict[str, set[str]] = defaultdict(set)
+        # By the last part of a path, and by its last two parts. It may lead to a file or to a folder.
+        self._naming: dict[str, set[str]] = defaultdict(set)
+        for path, text in texts.items():
+            code = _DOCSTRING_OR_COMMENT.sub("", text)
+            modules = _MODULE.findall(code)
+            for package, names in _FROM_IMPORT.findall(code):
+                modules += [package, *(f"{package}.{name}" for name in re.findall(r"\w+", names))]
+            for module in modules:
+                self._importers[module].add(path)
+            for file in _FILE.findall(code):
+                parts = file.rstrip("/").split("/")
+                self._naming[parts[-1]].add(path)
+                self._naming["/".join(parts[-2:])].add(path)
 
-def _names_file(text: str, path: str) -> bool:
-    """Tells whether a text has the file's path, or its name at the end of a string or of another path."""
-    name = PurePosixPath(path).name
-    return path in text or (name in text and re.search(rf"[\"/]{re.escape(name)}\"", text) is not None)
+    def importers(self, path: str) -> set[str]:
+        """Returns the texts that import the Python file at `path`."""
+        return self._importers[module_name(path)]
 
+    def users(self, path: str) -> set[str]:
+        """Returns the texts that refer to `path` directly."""
+        file = PurePosixPath(path)
+        if file.name == "conftest.py":
+            return {other for other in self._paths if other.startswith(f"{file.parent}/")}
+        if file.name in ("__init__.py", "__main__.py"):
+            return self.importers(str(file.with_name("__init__.py")))
+        if file.suffix == ".py":
+            return self.importers(path) | self._naming[file.name]
+        if path == "scripts/install":
+            # No test runs it, but all of them name it in the message about a missing program.
+            return set()
+        if str(file.parent) == "scripts":
+            # The names of shell scripts, such as `up`, are everyday words. Only the folder tells them apart.
+            return self._naming[path] | (self._naming[file.name] & self._naming["scripts"])
+        # Data is also used through a folder that contains it.
+        names = [file.name, *(folder.name for folder in file.parents[:-1] if folder.name != "tests")]
+        return next((self._naming[name] for name in names if self._naming[name]), set())
 
-def users(path: str, texts: Mapping[str, str]) -> set[str]:
-    """Returns the files among `texts` that refer to `path` directly."""
-    file = PurePosixPath(path)
-    if file.name == "conftest.py":
-        return {other for other in texts if other.startswith(f"{file.parent}/")}
-    found = {other for other, text in texts.items() if _names_file(text, path)}
-    if file.suffix == ".py":
-        return found | {other for other, text in texts.items() if imports(text, path)}
-    # Data is also used by the name of a folder that contains it. Every test would match the two names left out.
-    for folder in file.parents[:-1]:
-        if not found and str(folder) not in ("tests", "scripts"):
-            found = {other for other, text in texts.items() if _names_file(text, str(folder))}
-    return found
-
-
-def tests_that_use(path: str, texts: Mapping[str, str]) -> set[str]:
-    """Returns the test files that use `path`, directly or through other files among `texts`."""
-    reached = {path}
-    pending = [path]
-    while pending:
-        found = users(pending.pop(), texts) - reached
-        reached |= found
-        pending += found
-    return {file for file in reached if is_test(file) and file in texts}
+    def tests_that_use(self, path: str) -> set[str]:
+        """Returns the test files that use `path`, directly or through other texts."""
+        reached = {path}
+        pending = [path]
+        while pending:
+            found = self.users(pending.pop()) - reached
+            reached |= found
+            pending += found
+        return set(filter(is_test, reached)).intersection(self._paths)

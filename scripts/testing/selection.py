@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import PurePosixPath
 
-from scripts.testing import references
 from scripts.testing.changes import WHOLE_MODULE, Change, compare, names_bound
 from scripts.testing.costs import COSTS_FILE, Costs
 from scripts.testing.coverage_map import MAP_FILE, PRODUCT, CoverageMap, TestSet
+from scripts.testing.references import References, is_test
 from scripts.testing.statements import IMPORT_TIME, Scopes, Statement, by_scope, fingerprint
 
 # Every test depends on these.
@@ -91,8 +91,10 @@ class _Selector:
         self._old_texts = old_texts
         self._texts = texts
         self._coverage = coverage
-        self._product = {path: text for path, text in texts.items() if path.startswith(PRODUCT)}
-        self._tests = {path: text for path, text in texts.items() if references.is_test(path)}
+        self._tests = set(filter(is_test, texts))
+        product = {path: text for path, text in texts.items() if path.startswith(PRODUCT)}
+        self._in_product = References(product)
+        self._in_tests = References({path: text for path, text in texts.items() if path not in product})
         self._selection = Selection()
         # Evidence that orders the affected tests, but makes no test affected.
         self._hints: dict[str, float] = defaultdict(float)
@@ -149,11 +151,10 @@ class _Selector:
         if path.startswith(_FOUNDATIONS):
             self._everything(f"any test may depend on {path}")
             return
-        outside = {other: text for other, text in self._texts.items() if other not in self._product}
         if path.startswith(PRODUCT):
             self._surroundings(path, f"{path} is not Python")
             return
-        tests = references.tests_that_use(path, outside)
+        tests = self._in_tests.tests_that_use(path)
         self._take(sorted(tests), _USES_THE_FILE)
         if path in self._tests:
             self._take([path], _USES_THE_FILE)
@@ -176,7 +177,7 @@ class _Selector:
         if redefined:
             self._users_of_names(path, redefined)
 
-        importers = [file for file, text in self._tests.items() if references.imports(text, path)]
+        importers = sorted(self._in_tests.importers(path) & self._tests)
         # A test can also use a constant or a class without running any function that is recorded for it.
         if redefined or change.added or not change.positions:
             self._take(importers, _IMPORTS_THE_FILE)
@@ -245,10 +246,10 @@ class _Selector:
     def _files_that_may_use(self, path: str, name: str) -> list[str]:
         if name.startswith("_"):
             return [path]
-        others = [
-            other for other, text in self._product.items() if name in text and references.imports(text, path)
+        return [
+            path,
+            *(other for other in sorted(self._in_product.importers(path)) if name in self._texts[other]),
         ]
-        return [path, *others]
 
     def _surroundings(self, path: str, why: str) -> None:
         """Selects the tests that call a function of a file or, if none does, of the nearest package that has some."""
@@ -260,7 +261,7 @@ class _Selector:
         self._everything(why)
 
     def _unrecorded_tests(self) -> None:
-        unknown = sorted(self._tests.keys() - {*self._coverage.tests, *self._old_texts})
+        unknown = sorted(self._tests - {*self._coverage.tests, *self._old_texts})
         if unknown:
             self._note(
                 f"{len(unknown)} files of tests are newer than the recorded coverage, so they count too"

@@ -4,10 +4,10 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.waiting import DEADLINE_SECONDS
 
-# Seeds of every version's own.
-DRAWN = 40
 FROM = 1_000_000
 
 
@@ -27,9 +27,10 @@ def version() -> int:
     return int(said.stdout[:8] or "0", 16) if said.returncode == 0 else 0
 
 
-def test_groups_hold_in_worlds_of_this_versions_own() -> None:
+@pytest.mark.parametrize("count", [5, pytest.param(40, marks=pytest.mark.exhaustive)])
+def test_groups_hold_in_worlds_of_this_versions_own(count: int) -> None:
     first = FROM + version() % 100_000_000
-    assert f"{DRAWN} seeds held" in simulated("--seeds", f"{first}..{first + DRAWN - 1}")
+    assert f"{count} seeds held" in simulated("--seeds", f"{first}..{first + count - 1}")
 
 
 def test_the_same_seed_is_the_same_world_whatever_the_process() -> None:
