@@ -69,12 +69,14 @@ class References:
         names = [file.name, *(folder.name for folder in file.parents[:-1] if folder.name != "tests")]
         return next((self._naming[name] for name in names if self._naming[name]), set())
 
-    def tests_that_use(self, path: str) -> set[str]:
-        """Returns the test files that use `path`, directly or through other texts."""
+    def tests_that_use(self, path: str) -> list[list[str]]:
+        """Returns the test files that use `path`: first those that do so directly, then through one other text, and so on."""
         reached = {path}
-        pending = [path]
-        while pending:
-            found = self.users(pending.pop()) - reached
-            reached |= found
-            pending += found
-        return set(filter(is_test, reached)).intersection(self._paths)
+        last = {path}
+        by_distance = []
+        while last:
+            last = {user for file in last for user in self.users(file)} - reached
+            reached |= last
+            if tests := sorted(filter(is_test, last)):
+                by_distance.append(tests)
+        return by_distance

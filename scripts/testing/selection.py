@@ -154,11 +154,12 @@ class _Selector:
         if path.startswith(PRODUCT):
             self._surroundings(path, f"{path} is not Python")
             return
-        tests = self._in_tests.tests_that_use(path)
-        self._take(sorted(tests), _USES_THE_FILE)
+        by_distance = self._in_tests.tests_that_use(path)
+        for distance, tests in enumerate(by_distance):
+            self._take(tests, _USES_THE_FILE / 4**distance)
         if path in self._tests:
             self._take([path], _USES_THE_FILE)
-        if not tests and not _HARMLESS.fullmatch(path):
+        if not by_distance and not _HARMLESS.fullmatch(path):
             self._everything(f"no test names {path}")
 
     def _source_file(self, path: str, change: Change, used: set[str]) -> None:
