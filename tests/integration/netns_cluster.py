@@ -1,29 +1,29 @@
 """A cluster with a network namespace for each machine, to change their addresses and cut their power."""
 
+import asyncio
 import contextlib
 import functools
+import io
 import json
 import os
 import signal
 import subprocess
 import sys
+import urllib.request
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
+from orchestra.aio.rpc.engine import ENGINE, GRPCIO
+from orchestra.cli.line import Line
+from orchestra.cli.main import read_line
 from scripts.chaos_scenarios.network import Network
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
-_ASK = """
-import sys, urllib.request
-for url in sys.argv[1:]:
-    try: print(urllib.request.urlopen(url, timeout=3).status)
-    except Exception as error: print(error)
-"""
-
-
 _ASK_ON = """
 import select, sys, urllib.request
 answered, failures = 0, []
@@ -34,6 +34,33 @@ while not select.select([sys.stdin], [], [], 0.05)[0]:
     except Exception as error: failures.append(repr(error))
 print(answered, *failures, sep="\\n")
 """
+
+
+def run_in_process(*words: str) -> str:
+    """Runs an `orchestra` command and returns its output. Raises: CalledProcessError.
+
+    It saves the start of a new Python process, which costs many times as much as the command itself.
+    The thread must have no running event loop.
+    """
+    out = io.StringIO()
+    # The flag would keep `get` from reading on a blocking socket, as it does for users.
+    patience = () if "get" in words else (PATIENT_COMMAND,)
+    line = read_line([*patience, *words], out=out)
+    assert isinstance(line, Line), f"not a valid command: {words}"
+    code = line.run_blocking() if line.is_short_read else None
+    if code is None:
+        code = asyncio.run(line.run())
+    if code:
+        raise subprocess.CalledProcessError(code, ["orchestra", *words], out.getvalue())
+    return out.getvalue()
+
+
+def _status_of(url: str) -> str:
+    try:
+        with urllib.request.urlopen(url, timeout=3) as answer:
+            return str(answer.status)
+    except (OSError, HTTPException) as error:
+        return str(error)
 
 
 class NetnsCluster:
@@ -101,10 +128,18 @@ class NetnsCluster:
         return (self.directory / f"{machine}.log").read_text()
 
     def orchestra(self, machine: str, *words: str) -> str:
-        """Runs `orchestra` on a machine and returns its output."""
-        # The flag would keep `get` from its quick way of reading, which starts in a fraction of the time.
-        patience = () if "get" in words else (PATIENT_COMMAND,)
-        return self.run(machine, sys.executable, "-c", ORCHESTRA, *patience, *words)
+        """Runs an `orchestra` client command on a machine and returns its output. Raises: CalledProcessError."""
+        if os.environ.get(ENGINE) == GRPCIO:
+            # grpcio connects from threads of its own, which stay in the network namespace where they started.
+            return self.run(machine, sys.executable, "-c", ORCHESTRA, PATIENT_COMMAND, *words)
+
+        def on_machine() -> str:
+            with self.network.entered(machine):
+                return run_in_process(*words)
+
+        # The test's own thread may be running an event loop.
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(on_machine).result()
 
     def get(self, machine: str, *words: str) -> Any:
         """Runs `orchestra get` and returns the JSON."""
@@ -112,7 +147,8 @@ class NetnsCluster:
 
     def ask(self, machine: str, *urls: str) -> list[str]:
         """Requests each URL from a machine: the statuses, or the errors."""
-        return self.run(machine, sys.executable, "-c", _ASK, *urls).splitlines()
+        with self.network.entered(machine):
+            return [_status_of(url) for url in urls]
 
 
 class Asking:

@@ -3,6 +3,7 @@
 import json
 import signal
 import socket
+import sys
 
 import pytest
 
@@ -10,7 +11,7 @@ from orchestra.base.addresses import host_port
 from tests.conformance.netexec import ask, dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
 from tests.integration.clusters import PATIENT
-from tests.integration.netns_cluster import NetnsCluster, until
+from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
 from tests.needs import needs_pod_network
 
 pytestmark = needs_pod_network
@@ -110,7 +111,12 @@ def answers(host, port, protocol="tcp"):
 
 
 @pytest.mark.parametrize(
-    ("version", "flags"), [(4, ()), (6, ()), (4, DUAL)], ids=["IPv4", "IPv6", "dual stack on IPv4 nodes"]
+    ("version", "flags"),
+    [
+        pytest.param(4, (), id="IPv4", marks=pytest.mark.exhaustive),
+        pytest.param(6, (), id="IPv6"),
+        pytest.param(4, DUAL, id="dual stack on IPv4 nodes"),
+    ],
 )
 def test_pods_and_services_across_two_networks(tmp_path, version, flags):
     with Hosts(tmp_path, "abc") as hosts:
@@ -207,7 +213,9 @@ def test_addresses_outlive_the_agent_the_link_and_the_machine(tmp_path):
         hosts.agent("a")
         works()
         hosts.cut_power("a")
-        said = hosts.orchestra("a", "agent", "--reset", f"--data-dir={tmp_path / 'a'}")
+        said = hosts.run(
+            "a", sys.executable, "-c", ORCHESTRA, "agent", "--reset", f"--data-dir={tmp_path / 'a'}"
+        )
         assert hosts.sh("a", "ip route show proto 79; nft list tables; ip -br link | grep -c .") == "2\n", (
             said
         )

@@ -22,9 +22,9 @@ import pytest
 
 from orchestra.hosts.local.cluster import free_port
 from tests import images
-from tests.integration.clusters import PATIENT, PATIENT_COMMAND
+from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES
-from tests.integration.netns_cluster import ORCHESTRA
+from tests.integration.netns_cluster import ORCHESTRA, run_in_process
 from tests.integration.network import as_nobody
 from tests.needs import needs, needs_root
 from tests.waiting import until_blocking
@@ -132,8 +132,7 @@ class Laptop:
         assert process.returncode == 0, self.said
 
     def orchestra(self, *words: str) -> str:
-        command = [sys.executable, "-c", ORCHESTRA, f"--server={self.server}", PATIENT_COMMAND, *words]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+        return run_in_process(f"--server={self.server}", *words).strip()
 
     def sh(self, name: str, script: str) -> str:
         return self.orchestra("exec", name, "--", "sh", "-c", script)
