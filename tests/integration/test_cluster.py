@@ -26,6 +26,17 @@ from tests.integration.machine import comm
 from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
+# The pause of each of a Load's eight clients between two requests. The light load is up to 200 requests
+# a second, and the full load takes all the CPU that it can get.
+LIGHT_LOAD_PAUSE_SECONDS = 0.04
+either_load = pytest.mark.parametrize(
+    "pause_seconds",
+    [
+        pytest.param(LIGHT_LOAD_PAUSE_SECONDS, id="light load"),
+        pytest.param(0.002, id="full load", marks=pytest.mark.exhaustive),
+    ],
+)
+
 
 def alive(pods: Mapping[str, ApiObject], app: str) -> list[ApiObject]:
     return [
@@ -59,7 +70,10 @@ async def log_says(client: Client, pod: str, container: str, wanted: str) -> str
     return said.rpartition(b"\n")[0].decode()
 
 
-async def test_the_web_application_rolls_forth_and_back_without_a_failed_request() -> None:
+@either_load
+async def test_the_web_application_rolls_forth_and_back_without_a_failed_request(
+    pause_seconds: float,
+) -> None:
     async with cluster_of(3) as (cluster, client):
         for obj in await apply(client, "web.yaml"):
             await wait_for_object(client, obj, quiet)
@@ -77,7 +91,7 @@ async def test_the_web_application_rolls_forth_and_back_without_a_failed_request
                     pods[event.obj.metadata.uid] = event.obj
 
         watcher = asyncio.create_task(watch())
-        async with Load(targets) as load:
+        async with Load(targets, pause_seconds=pause_seconds) as load:
             await wait_for_object(client, (await apply(client, "web-v2.yaml"))[0], quiet)
             await until_old_pods_are_gone(client)
             assert "version 2" in await ask(*targets[0])
@@ -102,7 +116,7 @@ def spawner_of(agent: LocalProcess) -> int:
 
 
 async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
-    async with cluster_of(3, keep=False) as (cluster, client):
+    async with cluster_of(2, keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = {pod.metadata.uid: pod for pod in await ready(client, "sleepers", 3)}
         out_of_rotation: list[str] = []
@@ -147,8 +161,9 @@ def init_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return going
 
 
+@either_load
 async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_request(
-    init_says: Path,
+    init_says: Path, pause_seconds: float
 ) -> None:
     async with cluster_of(3, keep=False) as (cluster, client):
         for obj in await apply(client, "web.yaml"):
@@ -159,7 +174,7 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
         node = await client.get(NODE, "", victim)
         others = [target for target in targets if target[0] != node.status.addresses[0].address]
         assert len(others) == 2
-        async with Load(others) as load:
+        async with Load(others, pause_seconds=pause_seconds) as load:
             init_says.touch()
             agent = cluster.agents[victim]
             os.kill(agent.pid, signal.SIGTERM)
@@ -180,7 +195,7 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
 
 @needs_root
 async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when_it_returns() -> None:
-    async with cluster_of(3, master_flags=(), keep=False) as (cluster, client):
+    async with cluster_of(2, master_flags=(), keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = await ready(client, "sleepers", 3)
         victim = before[0].spec.nodeName
@@ -233,7 +248,7 @@ async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() 
         targets = await wait_for_node_ports(cluster, await client.get(SERVICE, "default", "web"))
         master = cluster.master
         assert master is not None
-        async with Load(targets[:1], clients=4) as load:
+        async with Load(targets[:1], clients=4, pause_seconds=LIGHT_LOAD_PAUSE_SECONDS) as load:
             for _ in range(2):
                 master.started.clear()
                 cluster.kill(master)
@@ -260,7 +275,7 @@ async def test_two_containers_share_a_volume_and_a_host_name() -> None:
 
 
 async def test_keepers_keep_their_numbers() -> None:
-    async with cluster_of(2) as (_, client):
+    async with cluster_of(1) as (_, client):
         await apply(client, "replicationcontroller.yaml")
         await apply(client, "replicaset.yaml")
         tickers = await ready(client, "ticker", 2)

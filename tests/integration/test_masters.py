@@ -24,6 +24,7 @@ from scripts.tour import until_old_pods_are_gone
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client, quiet, until_objects
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.examples import apply
+from tests.integration.test_cluster import LIGHT_LOAD_PAUSE_SECONDS, either_load
 from tests.integration.test_cluster_ranges import until_api_endpoints
 from tests.waiting import DEADLINE_SECONDS, until, until_read
 
@@ -68,10 +69,11 @@ def service(name: str) -> core.Service:
 class Writer:
     """Creates objects one after another while it is open; remembers which of them were acknowledged."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, pause_seconds: float = LIGHT_LOAD_PAUSE_SECONDS) -> None:
         # The resourceVersion of each, by name.
         self.acknowledged: dict[str, str] = {}
         self._client = client
+        self._pause_seconds = pause_seconds
 
     async def __aenter__(self) -> "Writer":
         self._task = asyncio.create_task(self._write())
@@ -96,7 +98,7 @@ class Writer:
                 # Whether it is kept is not known; the next one has a name of its own.
                 continue
             self.acknowledged[made.metadata.name] = made.metadata.resourceVersion
-            await asyncio.sleep(0.002)
+            await asyncio.sleep(self._pause_seconds)
 
 
 async def members(client: Client) -> dict[str, api.ClusterMember]:
@@ -129,7 +131,8 @@ async def ended(process: LocalProcess) -> str:
     return process.log_tail()
 
 
-async def test_the_leader_dies_amid_writes_and_a_rollout_and_everything_goes_on() -> None:
+@either_load
+async def test_the_leader_dies_amid_writes_and_a_rollout_and_everything_goes_on(pause_seconds: float) -> None:
     async with cluster_of(2, masters=3) as (cluster, client):
         await apply(client, "replicaset.yaml")
         for obj in await apply(client, "web.yaml"):
@@ -145,7 +148,10 @@ async def test_the_leader_dies_amid_writes_and_a_rollout_and_everything_goes_on(
                     not_ready.append(event.obj.metadata.name)
 
         watcher = asyncio.create_task(watch_nodes())
-        async with Load(targets) as load, Writer(client) as writer:
+        async with (
+            Load(targets, pause_seconds=pause_seconds) as load,
+            Writer(client, pause_seconds) as writer,
+        ):
             (deployment, *_) = await apply(client, "web-v2.yaml")
             cluster.kill(leader)
             follower = await cluster.leader(but=leader.name)

@@ -28,8 +28,10 @@ WAIT_SECONDS = 240
 WRITER = """
 cd /data; touch a z; echo start >> runs
 trap 'while [ -e linger ]; do sleep 0.05; done; echo end >> runs; exit' TERM
-while :; do echo row >> a; echo row >> z; sleep 0.01; done
+while :; do echo row >> a; echo row >> z; sleep PAUSE; done
 """
+# Each pause starts a process. Only a test of `is_of_one_moment` needs the short default pause.
+SLOW_ROW_SECONDS = 0.05
 
 
 class Database:
@@ -43,15 +45,14 @@ class Database:
         obj.metadata.namespace = "" if manifest["kind"] == "StorageClass" else "default"
         await self.client.create(obj)
 
-    async def start(self, storage_class, kind="Deployment"):
-        """Returns the node with the data, and the other one."""
+    async def start(self, storage_class, kind="Deployment", *, row_seconds=0.01):
+        """Returns the node with the data, and the other one. row_seconds: the pause between two rows."""
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}}
         await self.create(claim | {"spec": spec | {"storageClassName": storage_class}})
         mounts = [{"name": "data", "mountPath": "/data"}]
-        workload = keeper(
-            kind, "db", 1, {"name": "db", "command": ["sh", "-c", WRITER], "volumeMounts": mounts}
-        )
+        command = ["sh", "-c", WRITER.replace("PAUSE", str(row_seconds))]
+        workload = keeper(kind, "db", 1, {"name": "db", "command": command, "volumeMounts": mounts})
         workload["spec"]["template"]["spec"].update(
             volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
             terminationGracePeriodSeconds=WAIT_SECONDS,
@@ -153,7 +154,7 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
 async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
     async with cluster_of(2, keep=False) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(50 << 20)
-        here, there = await db.start("local")
+        here, there = await db.start("local", row_seconds=SLOW_ROW_SECONDS)
         (db.home(here) / "data/middle").write_bytes(blob)
         # The pod does not end, so that the move cannot.
         (linger := db.home(here) / "data/linger").touch()
@@ -172,7 +173,7 @@ async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
         assert (db.home(there) / "data/middle").read_bytes() == blob
 
 
-@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+@pytest.mark.parametrize("kind", [pytest.param("Deployment", marks=pytest.mark.exhaustive), "StatefulSet"])
 @needs_root
 async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data_is_kept(kind):
     flags = ("--node-lease=10s", "--node-eviction-grace=12s")
@@ -189,7 +190,7 @@ async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data
         often.metadata.name = "often"
         often.parameters.update(copySeconds="1", failoverSeconds="1")
         await client.create(often)
-        here, there = await db.start("often", kind)
+        here, there = await db.start("often", kind, row_seconds=SLOW_ROW_SECONDS)
         first = (await db.until(lambda copies: copies.replica and copies.replica.size)).replica
         last = (await db.until(lambda copies: copies.replica.size > first.size + 100)).replica
         assert f"{there} (" in await db.type("ls")
