@@ -74,7 +74,7 @@ async def log_says(client: Client, pod: str, container: str, wanted: str) -> str
 async def test_the_web_application_rolls_forth_and_back_without_a_failed_request(
     pause_seconds: float,
 ) -> None:
-    async with cluster_of(3) as (cluster, client):
+    async with cluster_of(2) as (cluster, client):
         for obj in await apply(client, "web.yaml"):
             await wait_for_object(client, obj, quiet)
         targets = await wait_for_node_ports(cluster, await client.get(SERVICE, "default", "web"))

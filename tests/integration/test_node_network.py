@@ -160,7 +160,8 @@ def test_node_ports_refuse_clients_after_20_s_without_an_agent(cluster: NetnsClu
     until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
 
 
-@either_network
+# network/test_hosts.py also restarts a node of the pod network without masters.
+@pytest.mark.parametrize("network", [pytest.param("--network=auto", marks=pytest.mark.exhaustive), HOST])
 def test_node_ports_work_after_a_reboot_without_masters(cluster: NetnsCluster, network: str) -> None:
     start(cluster, network)
     url = f"http://{cluster.network.address('a')}:30913/"

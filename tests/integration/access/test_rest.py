@@ -101,7 +101,14 @@ def made_routes(monkeypatch):
     return made
 
 
-@pytest.mark.parametrize("who", TABLE)
+# test_rights.py checks every row with the same authorizer. These rows add no verb or kind to the other rows here.
+SIMILAR_CALLERS = ("edit", "another node", "nobody")
+
+
+@pytest.mark.parametrize(
+    "who",
+    [pytest.param(who, marks=pytest.mark.exhaustive) if who in SIMILAR_CALLERS else who for who in TABLE],
+)
 async def test_the_table_holds(tmp_path, who, made_routes):
     async with secure_master(tmp_path / "m1", "--caller-requests=0") as master:
         rest = Rest(master, await caller_of(master, who), tmp_path)

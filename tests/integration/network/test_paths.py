@@ -48,7 +48,7 @@ def until_route(hosts, text):
         until(lambda node=node: hosts.sh(node, routes), lambda found: text in found)
 
 
-@pytest.mark.parametrize("version", [4, 6])
+@pytest.mark.parametrize("version", [4, pytest.param(6, marks=pytest.mark.exhaustive)])
 def test_nodes_follow_a_network_that_changes(tmp_path, version):
     with Hosts(tmp_path, "ab") as hosts:
         works = start(hosts, version)

@@ -176,7 +176,7 @@ def populate(trial, rng):
     trial.sync()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (1, 2))])
 def test_the_kernel_decides_as_the_explaining_command_does(trial, seed):
     rng, tally = random.Random(seed), Counter()
     populate(trial, rng)

@@ -279,7 +279,6 @@ def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(lap
             lambda found: "from pod default/web-2 (" in found,
         )
         until(lambda: laptop.orchestra("describe", "pod", "own"), lambda found: "cannot isolate it" in found)
-        print(laptop.orchestra("describe", "pod", "closed"))
     finally:
         laptop.orchestra("delete", "-f", str(laptop.folder / "more.json"))
 

@@ -17,7 +17,7 @@ from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
 pytestmark = [needs_pod_network, needs("haproxy")]
-APPLICATIONS, CYCLES, CALLERS = 2, 8, 10
+APPLICATIONS, CALLERS = 2, 10
 # It has no readiness probe, and ends at SIGTERM whatever requests it has.
 SERVER = """
 import os, socket, _thread
@@ -70,7 +70,7 @@ async def apply(client: Client, manifest: str, name: str) -> None:
         await client.apply(each.obj)
 
 
-async def cycle(client: Client, name: str, address: str, *, by_node_port: bool) -> Tally:
+async def cycle(client: Client, name: str, address: str, cycles: int, *, by_node_port: bool) -> Tally:
     """Calls an application while it sleeps, and in every other cycle just as it falls asleep."""
 
     async def is_asleep() -> bool:
@@ -96,7 +96,7 @@ async def cycle(client: Client, name: str, address: str, *, by_node_port: bool) 
         await apply(client, ROUTE, name)
         callers = [Poster(address, 80, name=f"{name}.test", keep_alive=bool(n % 2)) for n in range(CALLERS)]
         await until(callers[0].ask, retry_on=(OSError, ValueError))
-    for number in range(CYCLES):
+    for number in range(cycles):
         await (is_withdrawn() if number % 2 else until(is_asleep))
         await asyncio.gather(*map(call, callers))
     for caller in callers:
@@ -104,8 +104,9 @@ async def cycle(client: Client, name: str, address: str, *, by_node_port: bool) 
     return tally
 
 
+@pytest.mark.parametrize("cycles", [4, pytest.param(8, marks=pytest.mark.exhaustive)])
 @pytest.mark.parametrize("network", ["host", "auto"])
-async def test_no_request_fails_while_applications_fall_asleep_and_wake(network: str) -> None:
+async def test_no_request_fails_while_applications_fall_asleep_and_wake(network: str, cycles: int) -> None:
     async with (
         LocalCluster(1, port=0, master_flags=[PATIENT], agent_flags=[f"--network={network}"]) as cluster,
         patient_client(cluster.server) as client,
@@ -114,7 +115,13 @@ async def test_no_request_fails_while_applications_fall_asleep_and_wake(network:
         address = node.status.addresses[0].address
         tallies = await asyncio.gather(
             *(
-                cycle(client, f"app{number}", address, by_node_port=network == "host" and number % 2 == 1)
+                cycle(
+                    client,
+                    f"app{number}",
+                    address,
+                    cycles,
+                    by_node_port=network == "host" and number % 2 == 1,
+                )
                 for number in range(APPLICATIONS)
             )
         )
@@ -123,4 +130,4 @@ async def test_no_request_fails_while_applications_fall_asleep_and_wake(network:
     if network != "host":
         # NetworkPolicies know the proxy by this address.
         source = str(proxy_address(ip_network(node.spec.podCIDR)))
-        assert [each.answers for each in tallies] == [{source: CYCLES * CALLERS}] * APPLICATIONS
+        assert [each.answers for each in tallies] == [{source: cycles * CALLERS}] * APPLICATIONS
