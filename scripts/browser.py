@@ -10,6 +10,9 @@ from orchestra.cli.dashboard import sign_in_link
 from orchestra.client import Client
 from scripts.programs import how_to_get
 
+# This build of Chromium has the same engine as the full browser. It has no window frame and no address bar, which
+# the full browser renders for each new context even when it is headless, at about a second of CPU time.
+PROGRAM = "chromium-headless-shell"
 # Chromium would otherwise call its makers.
 _FLAGS = (
     "--disable-background-networking",
@@ -17,15 +20,17 @@ _FLAGS = (
     "--disable-quic",
     "--no-proxy-server",
 )
+# Without these, Chromium emulates a GPU on the processor.
+_NO_GPU = ("--disable-gpu", "--disable-software-rasterizer")
 
 
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
     """Yields a browser without a window. Raises: RuntimeError if the machine has none."""
-    if (program := shutil.which("chromium")) is None:
-        raise RuntimeError(f"chromium is missing ({how_to_get('chromium')})")
+    if (program := shutil.which(PROGRAM)) is None:
+        raise RuntimeError(f"{PROGRAM} is missing ({how_to_get(PROGRAM)})")
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=program, args=_FLAGS)
+        browser = await playwright.chromium.launch(executable_path=program, args=[*_FLAGS, *_NO_GPU])
         try:
             yield browser
         finally:

@@ -19,7 +19,7 @@ DEBIAN = {
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy"},
-    "browser": {"chromium": "chromium"},
+    "browser": {"chromium-headless-shell": "chromium-headless-shell"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},

@@ -174,14 +174,14 @@ async def test_pasted_manifests_are_created(site):
         assert await site.run(f"get secret/two -n {namespace} -o name") == "secret/two\n"
 
 
-async def test_a_node_is_cordoned_and_drained_within_budgets():
+async def test_a_node_is_cordoned_and_drained_within_budgets(browser):
     budget = {"minAvailable": 4, "selector": {"matchLabels": {"app": "web"}}}
     alone = {
         "nodeName": "n1",
         "terminationGracePeriodSeconds": 1,
         "containers": [{"name": "c", "command": ["sleep", "1000"]}],
     }
-    async with site_of(2) as site, site.visit("object/-/Node/-/n1") as page:
+    async with site_of(browser, 2) as site, site.visit("object/-/Node/-/n1") as page:
         await confirm(page, "Cordon")
         assert (await site.client.get(NODE, "", "n1")).spec.unschedulable
         await confirm(page, "Uncordon")

@@ -38,7 +38,13 @@ async def shop(site):
 
 
 @pytest.mark.parametrize(
-    ("theme", "size"), [("light", WIDE), ("dark", NARROW), ("dark", WIDE), ("light", NARROW)]
+    ("theme", "size"),
+    [
+        pytest.param("light", WIDE, id="light-wide"),
+        pytest.param("dark", NARROW, id="dark-narrow"),
+        pytest.param("dark", WIDE, id="dark-wide", marks=pytest.mark.exhaustive),
+        pytest.param("light", NARROW, id="light-narrow", marks=pytest.mark.exhaustive),
+    ],
 )
 async def test_no_view_has_a_serious_fault_or_is_wider_than_the_screen(site, shop, theme, size):
     web = f"object/apps/Deployment/{shop}/web"

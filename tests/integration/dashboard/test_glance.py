@@ -16,6 +16,16 @@ from tests.integration.edge.test_gateway_controller import DEFINITIONS, definiti
 from tests.waiting import until
 
 pytestmark = MARKS
+# Kinds whose tables no other test opens: with and without a namespace, of several groups, and one without objects.
+SOME_KINDS = (
+    "-/Event",
+    "-/Namespace",
+    "-/PersistentVolume",
+    "-/Service",
+    "apps/ReplicaSet",
+    "discovery.k8s.io/EndpointSlice",
+    "rbac.authorization.k8s.io/ClusterRole",
+)
 
 
 async def test_an_application_appears_with_its_pods_and_its_address_and_goes_again(site):
@@ -56,9 +66,11 @@ async def test_a_rollout_is_watched_as_it_happens(site, tmp_path):
         await expect(card(page, "web")).to_contain_text("2 of 2 ready")
 
 
-async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backups_are_shown(tmp_path):
+async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backups_are_shown(
+    browser, tmp_path
+):
     flags = ["--node-eviction-grace=5s", f"--backup-to={tmp_path}", "--backup-schedule=@every 1h"]
-    async with site_of(3, masters=3, master_flags=flags, keep=False) as site, site.visit() as page:
+    async with site_of(browser, 3, masters=3, master_flags=flags, keep=False) as site, site.visit() as page:
         leader = await site.cluster.leader()
         await expect(page.locator(".masters")).to_contain_text(f"{leader.name} leads")
         await expect(page.locator(".masters li")).to_have_count(3)
@@ -231,13 +243,17 @@ async def test_a_custom_kind_has_a_table_and_a_page(site):
         await expect(page.locator(".details")).to_contain_text("Flavourcherry")
 
 
-async def test_every_served_kind_has_a_table_and_its_first_object_a_page(site):
+@pytest.mark.parametrize("kinds", ["some", pytest.param("all", marks=pytest.mark.exhaustive)])
+async def test_a_served_kind_has_a_table_and_its_first_object_a_page(site, kinds):
     async with site.namespace(workload("web"), service("web", "web")), site.visit("kinds") as page:
         await expect(page.get_by_role("link", name="Cluster roles")).to_be_visible()
         lists = await page.locator(".kinds a").evaluate_all(
             "(links) => links.map((link) => link.hash.slice(2))"
         )
         assert len(lists) > 50
+        if kinds == "some":
+            by_kind = {address.partition("?")[0].removeprefix("list/"): address for address in lists}
+            lists = [by_kind[kind] for kind in SOME_KINDS]
         for address in lists:
             await go(page, address)
             await expect(
@@ -255,8 +271,8 @@ async def test_every_served_kind_has_a_table_and_its_first_object_a_page(site):
             await expect(page.locator(".kinds")).to_be_visible()
 
 
-async def test_what_is_not_seen_is_not_sent():
-    async with site_of(0) as site, simulated_agents(site.cluster.server, 130, site.cluster.data_dir):
+async def test_what_is_not_seen_is_not_sent(browser):
+    async with site_of(browser, 0) as site, simulated_agents(site.cluster.server, 130, site.cluster.data_dir):
         nodes = await until(lambda: site.client.list(NODE), lambda page: len(page.items) == 130)
         names = sorted(node.metadata.name for node in nodes.items)
         async with site.visit("kinds") as page:

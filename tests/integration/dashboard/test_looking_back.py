@@ -136,9 +136,9 @@ async def test_a_user_learns_nothing_of_what_it_may_not_list(site):
                 assert sorted(await past(page, query)) == ["begins", "now"]
 
 
-async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothing():
+async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothing(browser):
     flags = [PATIENT, "--history-interval=1s"]
-    async with site_of(1, masters=3, master_flags=flags, keep=False) as site:
+    async with site_of(browser, 1, masters=3, master_flags=flags, keep=False) as site:
         leader = await site.cluster.leader()
         follower = next(address for name, address in site.cluster.servers.items() if name != leader.name)
         async with site.visit("history", link=await link_to(follower, site.client)) as page:
@@ -167,9 +167,9 @@ async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothin
             assert (await past(page, ""))["samples"]["times"][:2] == first
 
 
-async def test_a_master_of_several_processes_has_the_same_answers():
+async def test_a_master_of_several_processes_has_the_same_answers(browser):
     async with (
-        site_of(1, master_flags=[PATIENT, "--processes=3", "--history-interval=1s"]) as site,
+        site_of(browser, 1, master_flags=[PATIENT, "--processes=3", "--history-interval=1s"]) as site,
         site.visit() as page,
     ):
         await site.apply("default", workload("web"))

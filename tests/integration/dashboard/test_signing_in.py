@@ -53,8 +53,8 @@ async def status_of(url, token="", **options):
         return response.status
 
 
-async def test_the_command_leads_a_user_to_a_working_master_and_its_end_signs_out(tmp_path):
-    async with site_of(1, masters=3, keep=False) as site:
+async def test_the_command_leads_a_user_to_a_working_master_and_its_end_signs_out(browser, tmp_path):
+    async with site_of(browser, 1, masters=3, keep=False) as site:
         context = tmp_path / "ada.yaml"
         context.write_text(await site.run("user create ada"))
         await site.run("create rolebinding ada --clusterrole view --user ada")
@@ -254,8 +254,8 @@ async def test_the_page_works_below_a_path_of_a_reverse_proxy(site, tmp_path):
         await nginx.wait()
 
 
-async def test_an_open_cluster_lets_in_only_a_browser_with_a_session_and_closing_it_ends_that():
-    async with site_of(0, master_flags=[PATIENT, "--insecure"]) as site:
+async def test_an_open_cluster_lets_in_only_a_browser_with_a_session_and_closing_it_ends_that(browser):
+    async with site_of(browser, 0, master_flags=[PATIENT, "--insecure"]) as site:
         async with (
             command("dashboard", f"--server={site.master}") as (_, link),
             site.visit(link=link) as page,

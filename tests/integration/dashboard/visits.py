@@ -2,23 +2,23 @@
 
 import json
 import uuid
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from urllib.parse import urlsplit
 
 import pytest
 from playwright.async_api import expect
 
 from orchestra.client import Client, Credentials
-from scripts.browser import chromium, link_to
+from scripts.browser import PROGRAM, link_to
 from scripts.page import MODULES
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
-from tests.needs import needs, require
+from tests.needs import needs
 from tests.waiting import DEADLINE_SECONDS
 
 expect.set_options(timeout=DEADLINE_SECONDS * 1000)
 # The tests of a file share their cluster and their browser, and so their event loop.
-MARKS = [pytest.mark.asyncio(loop_scope="module"), needs("chromium")]
+MARKS = [pytest.mark.asyncio(loop_scope="module"), needs(PROGRAM)]
 WIDE, NARROW = {"width": 1360, "height": 860}, {"width": 360, "height": 740}
 # Chromium logs each refused request and each broken socket, which the page handles.
 _HANDLED = ("Failed to load resource", "WebSocket connection to")
@@ -112,11 +112,9 @@ async def go(page, address):
 
 
 @asynccontextmanager
-async def site_of(agents, **options):
-    require("chromium")
-    async with AsyncExitStack() as stack:
-        cluster, client = await stack.enter_async_context(cluster_of(agents, **options))
-        yield Site(cluster, client, await stack.enter_async_context(chromium()))
+async def site_of(browser, agents, **options):
+    async with cluster_of(agents, **options) as (cluster, client):
+        yield Site(cluster, client, browser)
 
 
 def card(page, name):
