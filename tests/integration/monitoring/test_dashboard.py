@@ -84,7 +84,13 @@ def prometheus_pod(jobs: str) -> dict:
     return pod("prometheus", server, serviceAccountName="prometheus", volumes=volumes)
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module", params=[1, 3], ids="processes={}".format)
+# A master of several processes has the same metrics as one of a single process, and also has to merge them.
+@pytest_asyncio.fixture(
+    scope="module",
+    loop_scope="module",
+    params=[pytest.param(1, marks=pytest.mark.exhaustive), 3],
+    ids="processes={}".format,
+)
 async def scraped(request, tmp_path_factory):
     """The cluster takes backups, and has a pod that crashes, one that gets no node, and a dead webhook."""
     folder = tmp_path_factory.mktemp("scraped")
