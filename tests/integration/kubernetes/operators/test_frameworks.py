@@ -52,9 +52,9 @@ async def install_notes(site) -> None:
     packages = Path(program("kopf"))
     entries = with_libraries(python, *library.glob("lib-dynload/*.so"))
     entries |= {str(path): path for path in modules} | {"/notes.py": JUDGES / "kopf/notes.py"}
-    entries |= {
-        f"/kopf/{path.relative_to(packages)}": path for path in packages.glob("**/*") if path.is_file()
-    }
+    # Python would ignore compiled files, because the sources in a layer have no modification time.
+    files = [path for path in packages.glob("**/*") if path.is_file() and path.suffix != ".pyc"]
+    entries |= {f"/kopf/{path.relative_to(packages)}": path for path in files}
     config = {"Entrypoint": [str(python), "-m", "kopf", "run"], "WorkingDir": "/kopf"}
     site.images.push("library/notes:1", [busybox(), layer(entries)], config)
     await site.admin.good(f"apply -f {HERE / 'notes.yaml'}")
