@@ -3,13 +3,16 @@
 Both clusters run here, each with one node that runs real containers. `kubectl_commands.txt` has the commands.
 Only `kubectl top` has no peer, because the real cluster lacks a metrics-server: it is compared with its known form.
 `containers/` has the probe and the pods that run it. The two comparisons share a file so that they share the clusters.
+Real Kubernetes runs only for those answers that `recordings.py` does not have yet.
 """
 
 import asyncio
 import contextlib
 import difflib
+import inspect
 import re
 import shlex
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,11 +27,13 @@ from tests.integration.kubernetes.containers import allowed, surroundings
 from tests.integration.kubernetes.kubectl import Kubectl, Said
 from tests.integration.kubernetes.kubectl_masks import masked
 from tests.integration.kubernetes.real_kubernetes import PAUSE, real_kubernetes, require_kubernetes
+from tests.integration.kubernetes.recordings import Recording, installed
 from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until
 
 pytestmark = [needs_pod_network, pytest.mark.asyncio(loop_scope="module")]
 
+HERE = Path(__file__).parent
 SERVE = "trap 'exit 0' TERM; httpd -p 8080 -h /www; echo one; echo two; sleep 1d & wait"
 # This story changes the node, so it runs after the others.
 LAST = "nodes"
@@ -36,6 +41,9 @@ FIRST = [
     "kubectl create namespace $STORY && kubectl config set-context --current --namespace $STORY",
     "kubectl wait --for create serviceaccount/default --timeout 2m",
 ]
+
+# The masked output of a command, line by line. The first line has its exit code.
+Transcript = list[str]
 
 
 class Row(NamedTuple):
@@ -47,7 +55,7 @@ class Row(NamedTuple):
 
 def read_stories() -> dict[str, list[Row]]:
     stories: dict[str, list[Row]] = {}
-    text = Path(__file__).with_name("kubectl_commands.txt").read_text()
+    text = (HERE / "kubectl_commands.txt").read_text()
     for line in re.sub(r"\n +", " ", text).splitlines():
         if line.startswith("== "):
             rows = stories[line[3:]] = [Row("", each) for each in FIRST]
@@ -59,39 +67,86 @@ def read_stories() -> dict[str, list[Row]]:
 STORIES = read_stories()
 
 
-def transcript(said: Said) -> list[str]:
+class Clusters:
+    """The administrators' shells of the two clusters. Real Kubernetes starts only when a test needs it."""
+
+    def __init__(self, ours: Kubectl, start_real: Callable[[], Awaitable[Kubectl]]) -> None:
+        self.ours = ours
+        self._start_real = start_real
+        self._real: asyncio.Future[Kubectl] | None = None
+
+    async def real(self) -> Kubectl:
+        if self._real is None:
+            self._real = asyncio.ensure_future(self._start_real())
+        return await self._real
+
+
+def recording_of(config: pytest.Config, name: str, *inputs: str | Path) -> Recording:
+    """Returns a recording that also depends on the programs of the real cluster, and on the images."""
+    programs = installed("kubectl", "kube-apiserver", "kubelet", "containerd", "runc", "busybox")
+    return Recording(config, name, *programs, Path(__file__), Path(inspect.getfile(layer)), *inputs)
+
+
+def transcript(said: Said) -> Transcript:
     errors = [f"stderr: {line}" for line in masked(said.err).splitlines()]
     return [f"exit code {said.code}", *masked(said.out).split("\n"), *errors]
 
 
-async def difference(row: Row, shells: list[Kubectl], story: str) -> str:
-    """Runs a row on both sides at once, and returns what is wrong with it, or ""."""
+async def run(row: Row, shell: Kubectl, story: str) -> Said:
     # Without --norc, bash reads ~/.bashrc if its input is a socket.
-    words, found = shlex.join(["--norc", "-o", "pipefail", "-c", row.line]), "it did not end"
+    return await shell.run(shlex.join(["--norc", "-o", "pipefail", "-c", row.line]), "", "bash", STORY=story)
 
-    async def is_alike() -> bool:
-        nonlocal found
-        real, ours = await asyncio.gather(*(each.run(words, "", "bash", STORY=story) for each in shells))
-        lines = difflib.unified_diff(transcript(real), transcript(ours), "real", "ours", n=1, lineterm="")
-        found = "\n".join(lines)
-        if bool(real.code) != ("!" in row.marks):
-            found += f"\nthe table does not expect this of real Kubernetes: {real}"
-        return not found
+
+async def difference(
+    row: Row, story: str, ours: Kubectl, real: Kubectl | Transcript
+) -> tuple[str, Transcript]:
+    """Runs a row on Orchestra, and at the same time on real Kubernetes unless `real` is its recorded transcript.
+
+    Returns what is wrong with the row, or "", and the transcript of real Kubernetes.
+    """
+    found = "it did not end"
+    expected = [] if isinstance(real, Kubectl) else real
+
+    async def is_done() -> bool:
+        nonlocal found, expected
+        previous = expected
+        if isinstance(real, Kubectl):
+            reference, said = await asyncio.gather(run(row, real, story), run(row, ours, story))
+            expected = transcript(reference)
+        else:
+            said = await run(row, ours, story)
+        found = "\n".join(difflib.unified_diff(expected, transcript(said), "real", "ours", n=1, lineterm=""))
+        if (expected[0] != "exit code 0") != ("!" in row.marks):
+            found += f"\nthe table does not expect this of real Kubernetes: {expected}"
+        # The two sides may agree on a passing state, which must not be recorded.
+        return "~" not in row.marks or (not found and expected == previous)
 
     # The failure of a wait is in `found`.
     with contextlib.suppress(AssertionError):
-        await until(is_alike, lambda alike: alike or "~" not in row.marks, seconds=DEADLINE_SECONDS)
-    return found and f"$ {row.line}\n{found}"
+        await until(is_done, seconds=DEADLINE_SECONDS)
+    return found and f"$ {row.line}\n{found}", expected
 
 
-async def differences(story: str, admins: list[Kubectl]) -> list[str]:
-    shells = [admin.in_folder(admin.folder / "stories" / story) for admin in admins]
-    found = []
-    for row in STORIES[story]:
-        if text := await difference(row, shells, story):
+async def differences(story: str, clusters: Clusters, recording: Recording) -> list[str]:
+    """Plays a story. If real Kubernetes takes part and nothing differs, its transcripts are recorded."""
+    rows = STORIES[story]
+    ours = clusters.ours.in_folder(clusters.ours.folder / "stories" / story)
+    references = recording.answers
+    if references is None:
+        real = await clusters.real()
+        references = [real.in_folder(real.folder / "stories" / story)] * len(rows)
+    found, transcripts = [], []
+    for row, reference in zip(rows, references, strict=True):
+        text, expected = await difference(row, story, ours, reference)
+        transcripts.append(expected)
+        if text:
             found.append(text)
             if "~" in row.marks:  # Each further one might take as long as this one did.
                 break
+    if found:
+        recording.discard()
+    elif recording.answers is None:
+        recording.save(transcripts)
     return found
 
 
@@ -107,8 +162,7 @@ def images(tmp_path_factory):
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def admins(images, tmp_path_factory):
-    """The administrators of real Kubernetes and of Orchestra."""
+async def clusters(images, tmp_path_factory):
     folder = tmp_path_factory.mktemp("clusters")
     # Both nodes have shared mounts, as under systemd. None of them reaches the machine's namespace.
     syscalls.unshare(syscalls.CLONE_NEWNS)
@@ -116,19 +170,28 @@ async def admins(images, tmp_path_factory):
         syscalls.mount("", "/", "", propagation | syscalls.MS_REC)
     async with (
         cluster_of(1, keep=False, agent_flags=[f"--registries={images.mirrors}"]) as (cluster, client),
-        real_kubernetes(folder / "real", images.address) as real,
+        contextlib.AsyncExitStack() as stack,
     ):
-        yield [real, await Kubectl.of_new_user(client, cluster.server, folder / "ours")]
+        yield Clusters(
+            await Kubectl.of_new_user(client, cluster.server, folder / "ours"),
+            lambda: stack.enter_async_context(real_kubernetes(folder / "real", images.address)),
+        )
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def found(admins, request):
+async def found(clusters, request):
     """The differences of each selected story. They run at the same time, because each mostly waits."""
+
+    async def play(story: str) -> list[str]:
+        masks = HERE / "kubectl_masks.py"
+        recording = recording_of(request.config, f"kubectl-{story}", repr(STORIES[story]), masks)
+        return await differences(story, clusters, recording)
+
     tests = [item for item in request.session.items if item.function is test_kubectl_prints_and_exits_alike]
     chosen = [item.callspec.params["story"] for item in tests]
     names = [name for name in chosen if name != LAST]
-    results = dict(zip(names, await asyncio.gather(*(differences(n, admins) for n in names)), strict=True))
-    return results | ({LAST: await differences(LAST, admins)} if LAST in chosen else {})
+    results = dict(zip(names, await asyncio.gather(*map(play, names)), strict=True))
+    return results | ({LAST: await play(LAST)} if LAST in chosen else {})
 
 
 @pytest.mark.parametrize("story", STORIES)
@@ -138,14 +201,22 @@ async def test_kubectl_prints_and_exits_alike(found, story):
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def probed(images, admins, tmp_path_factory):
+async def probed(images, clusters, tmp_path_factory, request):
     """What the probe finds to differ, with the runs that show it."""
     folder = tmp_path_factory.mktemp("probe")
     surroundings.push_probe(images, folder)
     (folder / "shared").mkdir()
-    return allowed.differences(
-        *await asyncio.gather(*(surroundings.of(each, folder / "shared") for each in admins))
-    )
+    sources = [HERE / "containers" / name for name in ("probe.c", "probed.yaml", "surroundings.py")]
+    recording = recording_of(request.config, "probe", *sources, *surroundings.machine())
+    ours = await surroundings.of(clusters.ours, folder / "shared")
+    real = recording.answers
+    if real is None:
+        real = await surroundings.of(await clusters.real(), folder / "shared")
+        recording.save(real)
+    failures = request.session.testsfailed
+    yield allowed.differences(real, ours)
+    if request.session.testsfailed > failures:
+        recording.discard()
 
 
 async def test_containers_differ_only_as_the_manual_says(probed):
@@ -164,8 +235,8 @@ async def test_each_difference_in_the_manual_still_exists(probed):
     assert not outdated, f"docs/containers.md lists what no longer differs in this way: {', '.join(outdated)}"
 
 
-async def test_top_shows_the_node_and_its_pods(admins):
-    ours = admins[1]
+async def test_top_shows_the_node_and_its_pods(clusters):
+    ours = clusters.ours
     await ours.good("run measured --image web:1")
     for line, form in {
         "top node": r"NAME +CPU\(cores\) +CPU\(%\) +MEMORY\(bytes\) +MEMORY\(%\) *\nn1 +\d+m +\d+% +\d+Mi +\d+% *\n",

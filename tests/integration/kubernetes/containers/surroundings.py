@@ -70,6 +70,17 @@ def push_probe(registry: Registry, folder: Path) -> None:
         registry.push(f"library/probe:{tag}", layers, {"Entrypoint": ["probe"], "Cmd": ["stay"], **config})
 
 
+def machine() -> list[str]:
+    """Returns what the facts depend on besides the runtime: this boot of the kernel, and what containers inherit."""
+    status = Path("/proc/self/status").read_text()
+    return [
+        Path("/proc/sys/kernel/random/boot_id").read_text(),
+        Path("/proc/self/limits").read_text(),
+        Path("/proc/self/oom_score_adj").read_text(),
+        *re.findall(r"^(?:Umask|CapBnd|NoNewPrivs|Seccomp|Cpus_allowed):.*", status, re.MULTILINE),
+    ]
+
+
 def table(folder: Path | str = "") -> dict[str, dict]:
     """Returns the pods of `probed.yaml`. `folder` is the one that their hostPaths name."""
     return yaml.safe_load((_HERE / "probed.yaml").read_text().replace("$FOLDER", str(folder)))

@@ -1,19 +1,22 @@
 """Over random clusters and pods, our feasible nodes are those of the real kube-scheduler.
 
 ORCHESTRA_TEST_SEEDS=100..300 tries other seeds. Each has 60 cases and takes about a second.
+Real Kubernetes runs only if `recordings.py` does not have its verdicts yet.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 
 import pytest
 
 from orchestra.objects.codec import to_json
 from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.pb import core
-from tests.integration.kubernetes.scheduling.cases import REQUIRED, history
+from tests.integration.kubernetes.recordings import Recording, installed
+from tests.integration.kubernetes.scheduling.cases import REQUIRED, Stage, history
 from tests.integration.kubernetes.scheduling.ours import Ours, Seen, created, decoded
-from tests.integration.kubernetes.scheduling.real_scheduler import real_scheduler
+from tests.integration.kubernetes.scheduling.real_scheduler import Verdict, real_scheduler
 from tests.needs import needs
 from tests.seeds import seeds
 
@@ -22,22 +25,36 @@ SEEDS = seeds(0, 11)
 pytestmark = [needs("kubectl", "kube-apiserver", "etcd"), pytest.mark.timeout(600 + 10 * len(SEEDS))]
 
 
+async def ask_real_kubernetes(folder: Path, stages: list[Stage]) -> list[dict]:
+    """Plays the stages. Returns for each, as JSON, the objects after its changes and the verdicts on its pods."""
+    answers = []
+    async with real_scheduler(folder) as real:
+        for stage in stages:
+            written = await asyncio.gather(*map(real.apply, stage.changes))
+            verdicts = await real.judge(stage.pods) if stage.pods else []
+            plain = [(each.stored, sorted(each.feasible), each.message) for each in verdicts]
+            answers.append({"written": written, "verdicts": plain})
+    return answers
+
+
 @pytest.fixture(scope="module")
-def histories(tmp_path_factory) -> dict[int, list[Seen]]:
-    """What real Kubernetes has made of each seed."""
+def histories(tmp_path_factory, pytestconfig) -> dict[int, list[Seen]]:
+    """What real Kubernetes has made of each seed, in this run or in a recorded one."""
+    played = [(seed, stage) for seed in SEEDS for stage in history(seed)]
+    stages = [stage for _, stage in played]
+    harness = Path(__file__), Path(__file__).with_name("real_scheduler.py")
+    programs = installed("kube-apiserver", "kube-scheduler")
+    recording = Recording(pytestconfig, "feasible-nodes", repr(stages), *harness, *programs)
+    answers = recording.answers
+    if answers is None:
+        answers = asyncio.run(ask_real_kubernetes(tmp_path_factory.mktemp("real"), stages))
+        recording.save(answers)
 
-    async def record() -> dict[int, list[Seen]]:
-        async with real_scheduler(tmp_path_factory.mktemp("real")) as real:
-            seen = {seed: [] for seed in SEEDS}
-            for seed in SEEDS:
-                for stage in history(seed):
-                    written = await asyncio.gather(*map(real.apply, stage.changes))
-                    seen[seed].append(
-                        Seen(stage, written, await real.judge(stage.pods) if stage.pods else [])
-                    )
-            return seen
-
-    return asyncio.run(record())
+    seen = {seed: [] for seed in SEEDS}
+    for (seed, stage), answer in zip(played, answers, strict=True):
+        verdicts = [Verdict(pod, frozenset(nodes), message) for pod, nodes, message in answer["verdicts"]]
+        seen[seed].append(Seen(stage, answer["written"], verdicts))
+    return seen
 
 
 def differences(histories, *fault) -> Iterator[str]:
