@@ -29,6 +29,8 @@ RESTARTING: Final = 15
 ENDING: Final = 15
 LEAVING: Final = 10
 _SETTLE_SECONDS: Final = 240.0
+# Each look lists fifty pods, and the last of them ends only after half a minute.
+_POLL_SECONDS: Final = 0.5
 
 _COUNT = "import itertools,time\nfor i in itertools.count(): print(i, flush=True); time.sleep(0.02)"
 # $VOLUME_MARKS is the path of the volume `marks` on the node.
@@ -84,7 +86,7 @@ class Survivors:
                 await retry(partial(client.create, pod))
         async with asyncio.timeout(_SETTLE_SECONDS):
             while any(pod.status.phase in ("", "Pending") for pod in await self._now(client)):  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+                await asyncio.sleep(_POLL_SECONDS)
 
     async def delete_one(self, client: Client) -> None:
         """Deletes one of the leaves-* pods, if any is left."""
@@ -110,7 +112,7 @@ class Survivors:
                 wrong = [str(error)]
             if not wrong or time.monotonic() > end:
                 break
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(_POLL_SECONDS)
         for number in range(COUNTING):
             wrong += await _gaps(client, f"counts-{number}")
         return wrong
@@ -154,7 +156,7 @@ class Survivors:
             await _delete(client, pod.metadata.name)
         async with asyncio.timeout(_SETTLE_SECONDS):
             while await self._now(client):  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
+                await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _delete(client: Client, name: str) -> None:

@@ -39,7 +39,14 @@ def left_by(pid: int) -> list[Path]:
     return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
-@pytest.mark.parametrize("scenario", ["leader-killed", "leader-partitioned", "machine-rebooted"])
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "leader-killed",
+        pytest.param("leader-partitioned", marks=pytest.mark.exhaustive),
+        pytest.param("machine-rebooted", marks=pytest.mark.exhaustive),
+    ],
+)
 def test_everything_that_was_promised_holds(scenario: str) -> None:
     command = [sys.executable, str(ROOT / "scripts/chaos.py"), scenario, "--seconds", "1", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as chaos:
@@ -54,7 +61,12 @@ def test_everything_that_was_promised_holds(scenario: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("scenario", "faults"), [("agent-killed-often", 10), ("rules-interrupted", 4), ("services-cut-off", 1)]
+    ("scenario", "faults"),
+    [
+        ("agent-killed-often", 10),
+        pytest.param("rules-interrupted", 4, marks=pytest.mark.exhaustive),
+        pytest.param("services-cut-off", 1, marks=pytest.mark.exhaustive),
+    ],
 )
 def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, faults: int) -> None:
     """A few times here; a hundred times and more: ./scripts/chaos agent-killed-often --seconds 200."""
