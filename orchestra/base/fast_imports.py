@@ -8,6 +8,7 @@ It only handles the usual case: a plain `.py` file whose cached bytecode is up t
 as an edited file, is left to Python, which also writes the cache.
 """
 
+import _imp
 import marshal
 import os
 import struct
@@ -38,9 +39,10 @@ class _CachedLoader(SourceFileLoader):
             return super().get_code(fullname)
         if data.startswith(self.header):
             code: CodeType = marshal.loads(memoryview(data)[_HEADER.size :])
-            # After the folder has been moved, Python's loader corrects the paths for tracebacks.
-            if code.co_filename == self.path:
-                return code
+            # Bytecode that was compiled in another folder, as on every host of a fleet, names that folder.
+            # Python's loader corrects the paths for tracebacks with the same call.
+            _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]
+            return code
         return super().get_code(fullname)
 
 

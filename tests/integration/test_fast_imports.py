@@ -48,4 +48,4 @@ def test_code_names_its_file_after_the_folder_has_moved(tmp_path: Path) -> None:
     write(folder / "sample.py", 1, modified=1000)
     imported(folder)
     moved = folder.rename(tmp_path / "new")
-    assert imported(moved) == ["1", str(moved / "sample.py"), "standard"]
+    assert imported(moved) == ["1", str(moved / "sample.py"), "shortcut"]
