@@ -8,21 +8,27 @@ import shutil
 import sys
 from pathlib import Path
 
+from scripts.programs import TOOLS
 from tests.integration.fleet.wheels import wheel_of
-from tests.integration.laptops.systems import playing
+from tests.integration.laptops.systems import WINDOWS, playing
 
 ROOT = Path(__file__).parents[3]
 ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
 # A busy machine must not count as a lost one.
 INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
 _NO_MIRROR = {"ORCHESTRA_DEBIAN_MIRROR": "file:///nowhere"}
+# Packing a bundle takes seconds, so laptops share Orchestra's cache, which finds an archive by its content.
+# test_releases.py packs its own.
+_SHARED_CACHE = {"XDG_CACHE_HOME": str(TOOLS / "laptops")}
 
 
 class Laptop:
     """Has a checkout's examples, and knows the machines by name. Its Python plays `system`."""
 
     def __init__(self, folder, machines, system="linux"):
-        self._played = playing(system)
+        self.system = system
+        # Windows has stricter rules for files, so there the packing is part of the test.
+        self._cache = {} if system == WINDOWS else _SHARED_CACHE
         self.home = folder / "laptop"
         (self.home / "bin").mkdir(parents=True)
         (self.home / "examples").symlink_to(ROOT / "examples")
@@ -38,7 +44,7 @@ class Laptop:
         process = await asyncio.create_subprocess_shell(
             line,
             cwd=self.home,
-            env={"HOME": str(self.home), "PATH": path, **_NO_MIRROR, **self._played},
+            env={"HOME": str(self.home), "PATH": path, **_NO_MIRROR, **self._cache, **playing(self.system)},
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,

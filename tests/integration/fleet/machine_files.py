@@ -50,6 +50,7 @@ AuthorizedKeysFile /etc/ssh/authorized_keys
 PasswordAuthentication no
 KbdInteractiveAuthentication no
 KexAlgorithms curve25519-sha256
+Ciphers aes128-gcm@openssh.com
 StrictModes no
 """
 _SUDOERS = """Defaults env_reset, !fqdn, use_pty, logfile=/var/log/sudo.log

@@ -256,7 +256,9 @@ class Machines:
     def require_password(self, name: str, password: str) -> None:
         """Makes sudo ask pi for this password."""
         account = shlex.quote(f"pi:{password}")
-        self.run(name, f"printf '%s\\n' {account} | chpasswd && echo 'pi ALL=(ALL) ALL' >/etc/sudoers.d/pi")
+        # The default hash is slow on purpose, and sudo computes it for every script.
+        self.run(name, f"printf '%s\\n' {account} | chpasswd --crypt-method SHA256 --sha-rounds 1000")
+        self.run(name, "echo 'pi ALL=(ALL) ALL' >/etc/sudoers.d/pi")
 
     def traces(self, name: str) -> set[str]:
         """What a bare machine lacks: paths, and lines like "process ...", "link ..." or "nft table ..."."""

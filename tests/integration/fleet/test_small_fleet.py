@@ -11,7 +11,9 @@ from tests.needs import needs_pod_network
 pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 
-async def test_a_small_fleet_and_its_refusals(tmp_path):
+@pytest.mark.parametrize("later_system", ["linux", pytest.param(WINDOWS, marks=pytest.mark.exhaustive)])
+async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
+    """Windows logs in again for every script, which is expensive. So `later_system` goes on after the launch."""
     with Machines(tmp_path, 2) as machines:
         laptop = Laptop(tmp_path, machines, WINDOWS)
         file = laptop.home / "fleet.yaml"
@@ -24,11 +26,13 @@ async def test_a_small_fleet_and_its_refusals(tmp_path):
         machines.require_password("pi2", "sesame")
         fleet = "echo sesame | orchestra fleet %s --sudo-password-stdin"
         await laptop.type(fleet % "up pi@pi1 pi@pi2")
-        assert "starting" not in await laptop.type(fleet % "up")
         assert await laptop.type("orchestra fleet run pi2 -- echo '$HOME; id'") == "pi2  $HOME; id\n"
+        assert "add --yes" in await laptop.type("orchestra fleet reset", 2)
+
+        laptop.system = later_system
+        assert "starting" not in await laptop.type(fleet % "up")
         assert "has other hosts" in await laptop.type("orchestra fleet up pi9", 1)
         assert "last master" in await laptop.type(fleet % "remove pi1", 1)
-        assert "add --yes" in await laptop.type("orchestra fleet reset", 2)
         assert machines.run("pi2", "grep -rlF orc1. /etc/orchestra /var/log || true") == ""
 
         file.write_text("hosts: [pi1, {host: pi2, labels: {place: garage}}]")
