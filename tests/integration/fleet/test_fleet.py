@@ -37,7 +37,7 @@ async def test_the_whole_life_of_a_fleet(tmp_path, masters):
         )
         pods = await laptop.type(PODS)
         staying = [name for name in masters if name != removed]
-        async with Load([(machines.address(name), 30080) for name in staying], 1, 0.02) as load:
+        async with Load([(machines.address(name), 30080) for name in staying], 1, 0.05) as load:
             machines.power_off(worker)
             said = await laptop.upgrade("9.1", code=1)
             assert f"not done on {worker}" in said
