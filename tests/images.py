@@ -12,6 +12,7 @@ import shutil
 import struct
 import subprocess
 import tarfile
+import tempfile
 import threading
 from functools import cache, partial
 from pathlib import Path, PurePosixPath
@@ -193,7 +194,9 @@ def registry(folder, *, private=False):
     """An empty Registry. private: only for the user ali, with the password sesame."""
     require("docker-registry")
     address = f"127.0.0.1:{free_port()}"
-    settings = {"version": 0.1, "storage": {"inmemory": {}}, "http": {"addr": address, "relativeurls": True}}
+    # With its storage in memory, the registry needs seconds of CPU time for a large image.
+    storage = {"filesystem": {"rootdirectory": tempfile.mkdtemp(prefix="registry-", dir=folder)}}
+    settings = {"version": 0.1, "storage": storage, "http": {"addr": address, "relativeurls": True}}
     if private:
         (folder / "users").write_text(USERS)
         settings["auth"] = {"htpasswd": {"realm": "test", "path": str(folder / "users")}}

@@ -43,7 +43,7 @@ def left_by(pid: int) -> list[Path]:
     "scenario",
     [
         "leader-killed",
-        pytest.param("leader-partitioned", marks=pytest.mark.exhaustive),
+        "leader-partitioned",
         pytest.param("machine-rebooted", marks=pytest.mark.exhaustive),
     ],
 )
