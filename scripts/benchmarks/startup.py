@@ -28,7 +28,8 @@ from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import sleeper
 from scripts.benchmarks.processes import cpu_seconds, exact_cpu_seconds, resident_mb
 from scripts.benchmarks.reach import run_pod
-from scripts.benchmarks.released_code import ROOT, extract, running_code_of
+from scripts.programs import ROOT
+from scripts.released_code import code_of, running_code_of
 
 COMMIT = os.environ.get("ORCHESTRA_BENCH_COMMIT", "559652d3")
 ROUNDS = int(os.environ.get("ORCHESTRA_BENCH_ROUNDS", "7"))
@@ -45,16 +46,14 @@ Readings = dict[str, float]
 
 async def startup() -> list[Figure]:
     """Measures both versions in turns."""
-    with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as folder:
-        released = Path(folder)
-        extract(COMMIT, released)
-        rounds: dict[Path, list[Readings]] = {ROOT: [], released: []}
-        # The first round compiles the bytecode, and does not count.
-        for _ in range(1 + ROUNDS):
-            for checkout, readings in rounds.items():
-                with running_code_of(checkout):
-                    async with asyncio.timeout(_ROUND_SECONDS):
-                        readings.append(await _measure_daemons() | await _measure_up())
+    released = code_of(COMMIT)
+    rounds: dict[Path, list[Readings]] = {ROOT: [], released: []}
+    # The first round compiles the bytecode, and does not count.
+    for _ in range(1 + ROUNDS):
+        for checkout, readings in rounds.items():
+            with running_code_of(checkout):
+                async with asyncio.timeout(_ROUND_SECONDS):
+                    readings.append(await _measure_daemons() | await _measure_up())
     figures = []
     for name in rounds[ROOT][0]:
         ours = [readings[name] for readings in rounds[ROOT][1:]]
