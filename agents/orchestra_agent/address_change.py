@@ -4,10 +4,12 @@ A container depends on it if it listens on that address or has it in a variable.
 policy Always are restarted.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
 from orchestra.pb import core
@@ -15,9 +17,12 @@ from orchestra_agent.life import events, instructions
 from orchestra_agent.life.environment import HostPort
 from orchestra_agent.life.states import Phase
 from orchestra_agent.node.address import NodeAddress, is_assigned
+from orchestra_agent.pods.messages import AddressChanged
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import AddressChanged, PodWorker
 from orchestra_agent.services.netstat import ListeningSocket, listening_sockets
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent.moves")
 

@@ -18,7 +18,7 @@ from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
 from orchestra_agent.node.local_store import boot_id
 from orchestra_agent.parts import Parts
-from orchestra_agent.pods.launch import exit_event
+from orchestra_agent.pods.messages import exit_event
 from orchestra_agent.recovery import recover_pods
 from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeLost

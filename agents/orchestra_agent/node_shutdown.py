@@ -4,18 +4,22 @@ An agent receives the same signal when it is restarted and when its machine shut
 knows which it is.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import is_static
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.volumes.catalog import VolumeCatalog
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent")
 

@@ -14,8 +14,9 @@ from orchestra_agent.life import checkpoint, events
 from orchestra_agent.life.unknown_exits import SPAWNER_LOST, UnknownExit
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.messages import PodChanged
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import PodChanged, PodWorker
+from orchestra_agent.pods.worker_factory import new_worker
 from orchestra_agent.volumes.directory import PodDirectory, remove_others
 
 log = get_logger("agent")
@@ -107,7 +108,7 @@ class OrderHandler:
             before = core.Pod(metadata=pod.metadata, spec=pod.spec, status=known.status)
         now_ns = self._context.clock.wall_ns()
         machine = checkpoint.from_status(before, self._context.backoff, now_ns, self._lost)
-        self._registry.add(PodWorker(pod, self._context, machine=machine))
+        self._registry.add(new_worker(pod, self._context, machine))
 
     async def _start_ordered(self, pod: core.Pod) -> None:
         """Starts a pod that the master has ordered."""

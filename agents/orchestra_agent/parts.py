@@ -28,7 +28,6 @@ from orchestra_agent.pods.allocatable import Allocatable
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.pods.evictions import Evictions
-from orchestra_agent.pods.launch import base_environment
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.static import StaticPods
 from orchestra_agent.proxy_switch import ProxySwitch
@@ -99,7 +98,7 @@ class Parts:
             self.address.value,
             self.allocatable.amounts["cpu"],
             self.allocatable.amounts["memory"],
-            base_environment(),
+            facts.base_environment(),
         )
         listener = NetworkListener(
             self.reporter.node_changed,

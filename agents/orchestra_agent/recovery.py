@@ -12,9 +12,9 @@ from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.life.states import Phase, Stage
 from orchestra_agent.life.unknown_exits import SPAWNER_LOST
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.launch import exit_event
+from orchestra_agent.pods.messages import exit_event
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import PodWorker
+from orchestra_agent.pods.worker_factory import new_worker
 from orchestra_agent.runtime.contract import Recovered
 
 log = get_logger("agent")
@@ -38,7 +38,7 @@ async def recover_pods(recovered: Recovered, context: WorkerContext, registry: P
         ):
             machine.lose_all(context.clock.wall_ns())
         missed = list(_missed_events(uid, machine, recovered, context.clock.wall_ns()))
-        worker = registry.add(PodWorker(pod, context, machine=machine, ports=ports))
+        worker = registry.add(new_worker(pod, context, machine, ports))
         for event in missed:
             await worker.tell(event)
         await _repeat_stop_signals(uid, machine, recovered, context)

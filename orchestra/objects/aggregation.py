@@ -1,10 +1,10 @@
 """APIServices: which of them lead to another server, their priorities, and what such a server says it has."""
 
 import json
-import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.kinds import ApiObject
 
 AVAILABLE: Final = "Available"
@@ -45,7 +45,7 @@ EXTRA_PREFIX: Final = "X-Remote-Extra-"
 RESOURCES_MAX: Final = 30_000
 
 _WITHOUT_SERVICE: Final = {"v1.apiregistration.k8s.io": (18000, 15), METRICS: (100, 100)}
-_PLURAL: Final = re.compile(r"[a-z0-9][-a-z0-9.]*")
+_PLURAL: Final = lazy_pattern(r"[a-z0-9][-a-z0-9.]*")
 
 
 class Listed(NamedTuple):

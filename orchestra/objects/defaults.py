@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS
 from orchestra.pb import core
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 _FILE_MODE_DEFAULT = 0o644
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-_REPOSITORY = re.compile(
+_REPOSITORY = lazy_pattern(
     rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PART}(?:/{_PART})*", re.ASCII
 )
 _SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {

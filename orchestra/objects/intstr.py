@@ -2,12 +2,13 @@
 
 import re
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.pb import meta
 
 INT = 0
 STRING = 1
 
-_PERCENT = re.compile(r"(\d{1,9})%", re.ASCII)
+_PERCENT = lazy_pattern(r"(\d{1,9})%", re.ASCII)
 
 
 def of(value: int | str) -> meta.IntOrString:

@@ -8,6 +8,7 @@ import re
 from functools import lru_cache, total_ordering
 from typing import Final
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.records import dataclass
 
 NANO: Final = 1_000_000_000
@@ -24,7 +25,9 @@ _DECIMAL_POWERS = {
 }  # fmt: skip
 _DECIMAL_SUFFIXES = {power: suffix for suffix, power in _DECIMAL_POWERS.items()}
 _BINARY_SUFFIXES = ("", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei")
-_GRAMMAR = re.compile(r"([+-]?)(?:(\d+)(?:\.(\d*))?|\.(\d+))([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?", re.ASCII)
+_GRAMMAR = lazy_pattern(
+    r"([+-]?)(?:(\d+)(?:\.(\d*))?|\.(\d+))([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?", re.ASCII
+)
 
 
 @total_ordering

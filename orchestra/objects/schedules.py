@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.records import dataclass
 
 _NAMED = {
@@ -32,9 +33,9 @@ _UNIT_NS = {
     "m": 60 * 10**9,
     "h": 3600 * 10**9,
 }
-_AMOUNT = re.compile(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_EVERY = re.compile(rf"@every ([-+]?)(0|(?:{_AMOUNT.pattern})+)", re.ASCII)
-_ZONE = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
+_AMOUNT = lazy_pattern(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_AMOUNT.pattern})+)", re.ASCII)
+_ZONE = lazy_pattern(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _LENGTH_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
 # This time is in the year 8307. It keeps the search for a match within the years that datetime knows.

@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name
@@ -35,7 +36,7 @@ DOES_NOT_EXIST: Final = "DoesNotExist"
 GREATER: Final = "Gt"
 LESS: Final = "Lt"
 
-_INTEGER = re.compile(r"[+-]?\d{1,19}", re.ASCII)
+_INTEGER = lazy_pattern(r"[+-]?\d{1,19}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +190,7 @@ def parse_label_selector(text: str) -> Selector:
     return _selector(_Parser(text).requirements())
 
 
-_TOKEN = re.compile(r"\s*(==|!=|[=<>!(),]|[^\s=<>!(),]+)")
+_TOKEN = lazy_pattern(r"\s*(==|!=|[=<>!(),]|[^\s=<>!(),]+)")
 
 
 class _Parser:

@@ -7,6 +7,7 @@ import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import meta
 
@@ -14,12 +15,12 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_NAIVE = datetime(1970, 1, 1)
 _SECONDS_MIN = -62_135_596_800
 _SECONDS_MAX = 253_402_300_799
-_RFC3339 = re.compile(
+_RFC3339 = lazy_pattern(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 _UNITS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9}
-_DURATION_PART = re.compile(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|ms|s|m|h)", re.ASCII)
-_DURATION = re.compile(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
+_DURATION_PART = lazy_pattern(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|ms|s|m|h)", re.ASCII)
+_DURATION = lazy_pattern(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 
 
 def is_unset(time: meta.Time | meta.MicroTime) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
@@ -16,9 +17,9 @@ from orchestra.pb import core
 from orchestra_agent.life.configs import Config, Lookup, no_configs
 from orchestra_agent.life.env_file import env_file_value
 
-_KEYED = re.compile(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
-_NOT_A_NAME = re.compile(r"[^A-Z0-9_]")
-_REFERENCE = re.compile(r"\$\$|\$\(([^()]*)\)")
+_KEYED = lazy_pattern(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
+_NOT_A_NAME = lazy_pattern(r"[^A-Z0-9_]")
+_REFERENCE = lazy_pattern(r"\$\$|\$\(([^()]*)\)")
 
 
 class EnvironmentFailure(OrchestraError):

@@ -217,3 +217,13 @@ class LoadMeter:
             total - free,
             disk_free_bytes(self._data_dir),
         )
+
+
+def base_environment() -> dict[str, str]:
+    """The variables of every container: the agent's PATH and the like."""
+    kept = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
+    found = {name: os.environ[name] for name in kept if name in os.environ}
+    found.setdefault("PATH", os.defpath)
+    # Python buffers 8 KiB when it writes to a log file, which may hold output back for hours.
+    found["PYTHONUNBUFFERED"] = "1"
+    return found

@@ -1,7 +1,10 @@
 """Evicts pods when the node runs low on resources, or when they exceed their own disk limits."""
 
+from __future__ import annotations
+
 import asyncio
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -17,8 +20,10 @@ from orchestra_agent.node.metering import PodMeter
 from orchestra_agent.node.pressure import Candidate, Shortage, Signal
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.volumes.disk_use import disk_use
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent.pressure")
 

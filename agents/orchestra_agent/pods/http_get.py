@@ -14,6 +14,7 @@ from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra_agent.kernel import netns
 
@@ -22,9 +23,9 @@ _HEAD_BYTES_MAX = 64 << 10
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
 _PIECE = 16 << 10
-_UNSAFE = re.compile(r"[^!-~]")
-_HEAD_END = re.compile(rb"\r?\n\r?\n")
-_LOCATION = re.compile(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
+_UNSAFE = lazy_pattern(r"[^!-~]")
+_HEAD_END = lazy_pattern(rb"\r?\n\r?\n")
+_LOCATION = lazy_pattern(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 
 
 class HttpFailure(OrchestraError):

@@ -11,7 +11,7 @@ from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig
-from orchestra_agent.life import events, image_settings
+from orchestra_agent.life import image_settings
 from orchestra_agent.life.environment import (
     EnvironmentFailure,
     HostPort,
@@ -26,7 +26,7 @@ from orchestra_agent.pods.node_programs import shown_paths
 from orchestra_agent.pods.pod_images import ContainerImages
 from orchestra_agent.pods.termination_message import VARIABLE, make_message_file
 from orchestra_agent.rootless import ids
-from orchestra_agent.runtime.contract import ContainerSpec, Exit, Root, Security, VolumeMount
+from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.mounts import devices_of, mounts_of, volume_paths
@@ -47,16 +47,6 @@ class StartContext:
     account: Path | None = None
     images: ContainerImages = field(default_factory=ContainerImages)
     why_no_images: str = ""
-
-
-def base_environment() -> dict[str, str]:
-    """The variables of every container: the agent's PATH and the like."""
-    kept = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
-    found = {name: os.environ[name] for name in kept if name in os.environ}
-    found.setdefault("PATH", os.defpath)
-    # Python buffers 8 KiB when it writes to a log file, which may hold output back for hours.
-    found["PYTHONUNBUFFERED"] = "1"
-    return found
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
@@ -213,18 +203,3 @@ def check_node_has(security: Security, data_dir: Path) -> None:
     profile = data_dir / security.seccomp
     if security.seccomp not in (UNCONFINED, RUNTIME_DEFAULT) and not profile.exists():
         raise SecurityFailure(f"seccompProfile: this node has no {profile}")
-
-
-def exit_event(found: Exit) -> events.Exited:
-    """Converts the runtime's Exit into the state machine's event."""
-    _, container, run = found.container.split("/")
-    return events.Exited(
-        container,
-        int(run),
-        found.code,
-        found.signal,
-        found.exited_ns,
-        found.message,
-        oom_killed=found.oom_killed,
-        started_ns=found.started_ns,
-    )

@@ -1,10 +1,16 @@
 """Packs a pod that has ended, and is kept for its logs, into bytes. Its worker takes far more memory."""
 
+from __future__ import annotations
+
 import zlib
+from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.life import checkpoint
-from orchestra_agent.pods.worker import PodWorker
+from orchestra_agent.pods.worker_factory import new_worker
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 
 class PackedPod:
@@ -27,4 +33,4 @@ class PackedPod:
         text = zlib.decompress(self._checkpoint).decode()
         machine, pod, ports = checkpoint.load(text, self._context.backoff)
         pod.status.CopyFrom(self.pod_report().status)
-        return PodWorker(pod, self._context, machine=machine, ports=ports)
+        return new_worker(pod, self._context, machine, ports)

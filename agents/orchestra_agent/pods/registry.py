@@ -1,9 +1,12 @@
 """The pods on this node, each with its worker."""
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import itertools
 from collections.abc import Callable, Container, Iterator
+from typing import TYPE_CHECKING
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.supervisor import Supervisor
@@ -13,8 +16,11 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.life import events
 from orchestra_agent.life.states import Stage
+from orchestra_agent.pods.messages import Message
 from orchestra_agent.pods.packed import PackedPod
-from orchestra_agent.pods.worker import Message, PodWorker
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 # Beyond the pods' grace: time for a busy node to kill processes and delete files.
 CLEAR_SECONDS = 8.0

@@ -9,7 +9,6 @@ from typing import Any, assert_never
 
 from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.fencing import at_most_one
 from orchestra.objects.pods.readiness import gates_of, is_doubted, is_ready
 from orchestra.objects.pods.references import config_references
@@ -25,6 +24,7 @@ from orchestra_agent.life.states import Phase, Stage
 from orchestra_agent.pods.attachment import Attachment
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.messages import AddressChanged, Message, PodChanged
 from orchestra_agent.pods.pod_images import PodImages
 from orchestra_agent.pods.reporting import StatusReporter
 from orchestra_agent.pods.resizing import Resizing
@@ -39,21 +39,6 @@ from orchestra_agent.volumes.pod_volumes import PodVolumes
 log = get_logger("agent.pod")
 
 _MAILBOX_BOUND = 1024
-
-
-@dataclass(frozen=True, slots=True)
-class PodChanged:
-    """The master has sent a new manifest."""
-
-    pod: core.Pod
-
-
-@dataclass(frozen=True, slots=True)
-class AddressChanged:
-    """The node's address has changed."""
-
-
-Message = events.Event | PodChanged | AddressChanged
 
 
 class PodWorker(Actor[Message]):

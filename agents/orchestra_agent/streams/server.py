@@ -4,6 +4,8 @@ Agents only dial out. So the master sends an order for each client, and the agen
 which the master connects with the client's.
 """
 
+from __future__ import annotations
+
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -17,11 +19,11 @@ from orchestra.pb import api_v1_logs_pb2 as api
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.images.contract import Images
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.streams.call import StreamCall
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent.streams")
 
@@ -49,7 +51,7 @@ class StreamServer:
         """Whether a stream is open."""
         return bool(self._tasks)
 
-    def handle(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
+    def handle(self, order: wire.MasterMessage, stub: AgentsAsyncStub) -> None:
         """Handles an OpenLog, OpenStream or CloseStream."""
         if order.HasField("close_stream"):
             ended = self._tasks.get(order.close_stream.id)

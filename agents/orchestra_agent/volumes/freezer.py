@@ -10,17 +10,17 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1/freezer-subsystem,cgro
 import contextlib
 import fcntl
 import os
-import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra_agent.runtime.spawner import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
 _V1: Final = "freezer.state"
 # A container's own group, without those that its programs have made below it.
-_CONTAINER: Final = re.compile(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
+_CONTAINER: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 
 def switch_of(pid: int) -> str:

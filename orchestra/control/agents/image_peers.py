@@ -5,15 +5,15 @@ The table lives only in the leader's memory. The agents' reports fill it.
 
 import ipaddress
 import random
-import re
 from typing import Final
 
 from orchestra.base.addresses import host_port
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.nodes.images import NAME_CHARS_MAX, SHARED_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
 _PEERS: Final = 3
-_SECRET: Final = re.compile(r"[0-9a-f]{32}")
+_SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
 
 
 class ImagePeers:

@@ -5,12 +5,12 @@ and any lookup clears the mark. The collector's write fails if anything was push
 A file without a record is kept for longer than a push takes to write the record.
 """
 
-import re
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from orchestra.base.errors import Unavailable
+from orchestra.base.patterns import lazy_pattern
 from orchestra.images.registry.pieces import SPREAD_SECONDS_MAX, Pieces
 from orchestra.images.registry.records import BATCH, Records, parts_of, unwritten_since
 from orchestra.objects.kinds import REGISTRY
@@ -19,7 +19,7 @@ from orchestra.store.mvcc.model import DeleteRange, Op, Put
 
 UNUSED_SECONDS: Final = 24 * 3600
 _UNRECORDED_SECONDS: Final = 2 * SPREAD_SECONDS_MAX
-_DIGEST: Final = re.compile(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+_DIGEST: Final = lazy_pattern(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 _WORKLOADS: Final = (
     "pods podtemplates replicationcontrollers replicasets deployments statefulsets daemonsets "
     "controllerrevisions jobs cronjobs"

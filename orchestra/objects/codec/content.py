@@ -4,10 +4,10 @@ Equal values have equal bytes, so that objects compare with `==`, and a response
 """
 
 import json
-import re
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.patterns import lazy_pattern
 
 # The top-level fields that are not content.
 ENVELOPE: Final = ("apiVersion", "kind", "metadata")
@@ -16,8 +16,8 @@ _dumps = json.JSONEncoder(
     separators=(",", ":"), sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False
 ).encode
 # Finds every number that Go would write otherwise, and some strings.
-_ODD_NUMBER: Final = re.compile(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
-_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_ODD_NUMBER: Final = lazy_pattern(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
+_SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
 _INT64: Final = range(-(2**63), 2**63)
 
 

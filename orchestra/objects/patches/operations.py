@@ -4,13 +4,14 @@ import re
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest, Invalid, TooLarge
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_size, same
 
 OPERATIONS_MAX: Final = 10_000
 LENIENT_COPIES_BYTES_MAX: Final = 128 << 10
 
-_INDEX = re.compile(r"0|[1-9]\d{0,9}", re.ASCII)
-_BAD_ESCAPE = re.compile(r"~(?![01])")
+_INDEX = lazy_pattern(r"0|[1-9]\d{0,9}", re.ASCII)
+_BAD_ESCAPE = lazy_pattern(r"~(?![01])")
 _NEEDS = {
     "add": ("value",),
     "remove": (),

@@ -5,15 +5,15 @@ the pod wait for a master or for the ConfigMap kube-root-ca.crt. So agents get a
 Source: Kubernetes, "Managing Service Accounts".
 """
 
-import re
 from typing import Any, Final
 
 from orchestra.base import pod_account
+from orchestra.base.patterns import lazy_pattern
 from orchestra.pb import core
 
 PREFIX: Final = "kube-api-access-"
 ROOT_CA: Final = "kube-root-ca.crt"
-_GENERATED: Final = re.compile(PREFIX + "[a-z0-9]{5}")
+_GENERATED: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
 _ANY_NAME: Final = f"{PREFIX}00000".encode()
 
 

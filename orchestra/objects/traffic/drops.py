@@ -1,16 +1,16 @@
 """The events that say what NetworkPolicies have dropped. Agents know addresses, and the leader adds names."""
 
-import re
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.traffic.ends import DNS_PORT, End, Role
 
 # The events' reason. Their count is the number of packets.
 DROPPED: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
-_PEER: Final = re.compile(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
+_PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
 
 
 def drop_message(direction: str, peer: str, protocol: int, port: int, policies: Sequence[str]) -> str:

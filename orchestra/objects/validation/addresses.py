@@ -1,12 +1,13 @@
 """The syntax of IP addresses and blocks. Every check returns an error sentence, or None."""
 
-import re
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface, ip_network
 
+from orchestra.base.patterns import lazy_pattern
+
 FAMILIES = ("IPv4", "IPv6")
 # Every pod and every endpoint has such an address, and the module ipaddress takes ten times as long for it.
-_IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
+_IPV4 = lazy_pattern(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 # Only an address that begins like this may be one at which no endpoint can be.
 _DOUBTFUL = ("0", "127.", "169.254.", "224.0.0.", ":", "f")
 

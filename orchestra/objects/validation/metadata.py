@@ -1,8 +1,8 @@
 """Rules of metadata and of label selectors."""
 
-import re
 from collections.abc import Mapping, Sequence
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects import names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.validation.findings import Check, Findings
@@ -14,7 +14,7 @@ LABELS_BYTES_MAX = 256 * 1024
 STANDARD_FINALIZERS = ("orphan", "foregroundDeletion", "kubernetes")
 _SELECTOR_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
 _STATUSES = ("False", "True", "Unknown")
-_REASON = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
+_REASON = lazy_pattern(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:

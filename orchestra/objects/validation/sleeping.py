@@ -1,10 +1,10 @@
 """Rules of the annotations by which a workload sleeps, and warnings where they cannot work."""
 
-import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from orchestra.base.errors import Violation
+from orchestra.base.patterns import lazy_pattern
 from orchestra.base.units import NS_PER_MS
 from orchestra.objects.kinds import (
     DEPLOYMENT,
@@ -22,7 +22,7 @@ from orchestra.pb import core
 
 SLEEPING_KINDS: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
-_DAYS: Final = re.compile(r"([0-9]{1,5})d(.*)")
+_DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
 _WHERE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
 

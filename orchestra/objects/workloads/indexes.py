@@ -4,7 +4,9 @@ import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 
-_RANGE = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
+from orchestra.base.patterns import lazy_pattern
+
+_RANGE = lazy_pattern(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 
 
 class Indexes:

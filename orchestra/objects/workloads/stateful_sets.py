@@ -1,15 +1,15 @@
 """The names of a StatefulSet's pods and claims."""
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.pb import apps, core, storage
 
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"
 
-_NUMBERED: Final = re.compile(r"(.+)-(0|[1-9][0-9]{0,9})")
+_NUMBERED: Final = lazy_pattern(r"(.+)-(0|[1-9][0-9]{0,9})")
 
 
 def split_ordinal(name: str) -> tuple[str, int]:

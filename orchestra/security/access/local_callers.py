@@ -32,8 +32,9 @@ class LocalCallers:
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
         self._found: WeakKeyDictionary[Origin, User | None] = WeakKeyDictionary()
-        # Processes that have connected before are looked at first.
-        self._recent: deque[int] = deque(maxlen=8)
+        # Processes that have connected before are looked at first. The first caller is often the process
+        # that has started this master, such as `orchestra up`.
+        self._recent: deque[int] = deque([os.getppid()], maxlen=8)
 
     async def user_of(self, origin: Origin) -> User | None:
         """None for a caller that needs credentials. Raises: OSError."""
@@ -54,7 +55,7 @@ class LocalCallers:
     def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
         owner = other_end(own, peer, reads_tables=False)
-        if owner is None or owner.uid != os.geteuid() or not self._recent:
+        if owner is None or owner.uid != os.geteuid():
             return None
         return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
 

@@ -13,17 +13,18 @@ import re
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import UsageError
+from orchestra.base.patterns import lazy_pattern
 
 # 5 for the id, 20 for the secret.
 TOKEN_RANDOM_BYTES: Final = 25
 # Gives a master or an agent its join string without showing it in the list of processes.
 JOIN_VARIABLE: Final = "ORCHESTRA_JOIN"
 _PREFIX: Final = "orc1."
-_TOKEN: Final = re.compile(r"([a-z2-7]{8})\.[a-z2-7]{32}")
-_JOIN: Final = re.compile(
+_TOKEN: Final = lazy_pattern(r"([a-z2-7]{8})\.[a-z2-7]{32}")
+_JOIN: Final = lazy_pattern(
     rf"orc1\.(?P<token>{_TOKEN.pattern})\.(?P<pin>[a-z2-7]{{53}})(?:@(?P<masters>\S+))?"
 )
-_ADDRESS: Final = re.compile(r"[^/,]+:[0-9]{1,5}")
+_ADDRESS: Final = lazy_pattern(r"[^/,]+:[0-9]{1,5}")
 # What editors, terminals and quoting leave around a string.
 _PADDING: Final = " \t\r\n\ufeff\"'"
 

@@ -6,7 +6,6 @@ records say who is still let in. Only the certificate for a CertificateSigningRe
 
 import hashlib
 import ipaddress
-import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -20,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from orchestra.base.errors import BadRequest, UsageError
+from orchestra.base.patterns import lazy_pattern
 from orchestra.security.pki.keys import key_id, load_private, load_public, new_key, point_of
 
 # Rust's TLS library refuses a certificate with an earlier date.
@@ -27,7 +27,7 @@ _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _COMMON_NAME_BYTES_MAX: Final = 64
-_HOST_NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+_HOST_NAME: Final = lazy_pattern(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class Subject(NamedTuple):

@@ -1,9 +1,9 @@
 """Decides the condition Available of an APIService. Reasons and messages are Kubernetes'."""
 
-import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability, is_built_in
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.proxy_targets import ready_endpoints
@@ -14,7 +14,7 @@ FAILED: Final = "FailedDiscoveryCheck"
 MISSING_ENDPOINTS: Final = "MissingEndpoints"
 _MESSAGE_CHARS_MAX: Final = 1024
 # Addresses, times and the names of pods differ between two checks that fail for one cause.
-_VARYING: Final = re.compile(r"pod \S+|\S*\d\S*")
+_VARYING: Final = lazy_pattern(r"pod \S+|\S*\d\S*")
 
 
 class Verdict(NamedTuple):
