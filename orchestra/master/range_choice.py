@@ -72,12 +72,16 @@ def _free(
     flag: str, version: int, used: Mapping[Network, str], notes: list[str], outside: Sequence[Network] = ()
 ) -> Network:
     """Returns the first free default. It prefers one that can grow without meeting a network `outside`."""
-    default, *_ = candidates = list(_candidates(flag, version))
-    free = [each for each in candidates if not any(map(each.overlaps, used))]
+
+    def free() -> Iterator[Network]:
+        return (each for each in _candidates(flag, version) if not any(map(each.overlaps, used)))
+
+    default = next(_candidates(flag, version))
     # Growth is no reason to leave 10.0.0.0/8, since VPNs and container engines use the other defaults.
-    near = (each for each in free if flag == _PODS and each[0].packed[0] == 10)
+    near = (each for each in free() if each[0].packed[0] == 10)
     roomy = (each for each in near if _limit(each, outside).num_addresses >= _ROOMY)
-    chosen = next(roomy, free[0] if free else None)
+    preferred = next(roomy, None) if flag == _PODS else None
+    chosen = preferred or next(free(), None)
     if chosen == default:
         return default
     user = next((what for block, what in used.items() if block.overlaps(default)), "")
