@@ -16,12 +16,17 @@ from orchestra_agent.network.frontends import Frontend, Target, frontends_of
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.ruleset import Owner, Ruleset
 from orchestra_agent.services.catalog import ServiceCatalog
+from orchestra_agent.services.routes import Address
 
 log = get_logger("agent.network")
 
 # After computing this many Services, the task lets other tasks run.
 _PER_TURN: Final = 100
 _RETRY_MS: Final = (200, 30_000)
+# Shorter than the second after which resolvers repeat a query at the earliest.
+_DNS_FLOWS_DELAY_SECONDS: Final = 0.5
+# The name under which `set_ports` gets the frontends of the node's DNS server.
+DNS_SERVER: Final = "dns"
 
 Ports = Callable[[Layout], Mapping[Frontend, Target]]
 
@@ -61,6 +66,9 @@ class KernelServices:
         self._rules: Ruleset | None = None
         self._ports: dict[Owner, Ports] = {}
         self._changed: set[Owner] = set()
+        # The current endpoints of each changed UDP frontend whose stale flows are not deleted yet.
+        self._changed_udp: dict[Frontend, set[Address]] = {}
+        self._dns_changed = asyncio.Event()
         self._nodes: Collection[Ip] = ()
         # The nodes that are out of reach.
         self.avoided: Collection[str] = frozenset()
@@ -108,6 +116,7 @@ class KernelServices:
             self._nodes = nodes
             if layout != self._layout:
                 self._layout, self._rules, self.error = layout, None, ""
+                self._changed_udp.clear()
                 if self.holder is not None:
                     self.holder.detach()
 
@@ -182,14 +191,36 @@ class KernelServices:
             return str(error)
         if self.holder is not None:
             self.holder.release()
+        self._changed_udp |= transaction.udp
+        if any(rules.owner(frontend) != ("", DNS_SERVER) for frontend in transaction.udp):
+            await self._delete_stale_flows()
+        elif transaction.udp:
+            self._dns_changed.set()
+        return ""
+
+    async def _delete_stale_flows(self) -> None:
+        changed = self._changed_udp
+        self._changed_udp = {}
         try:
-            if transaction.udp:
-                await asyncio.to_thread(conntrack.delete_stale_flows, transaction.udp)
+            if changed:
+                await asyncio.to_thread(conntrack.delete_stale_flows, changed)
         except OSError as error:
             log.warning(
                 "cannot delete UDP flows: their clients may stay with endpoints that have left", why=error
             )
-        return ""
+
+    async def delete_stale_dns_flows(self) -> None:
+        """Deletes stale flows a little after the DNS server's frontends have changed. Runs until cancelled.
+
+        Every start of an agent sets these frontends, and the kernel takes about 10 ms to list even no flows.
+        The node need not wait for that to become ready.
+        """
+        while True:
+            await self._dns_changed.wait()
+            await asyncio.sleep(_DNS_FLOWS_DELAY_SECONDS)
+            async with self._working:
+                self._dns_changed.clear()
+                await self._delete_stale_flows()
 
     @contextlib.contextmanager
     def _committing(self) -> Iterator[None]:

@@ -18,7 +18,7 @@ from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.network.frontends import Frontend, Target, dns_frontends
-from orchestra_agent.network.kernel_services import KernelServices
+from orchestra_agent.network.kernel_services import DNS_SERVER, KernelServices
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.runtime.local import LocalRuntime
@@ -75,7 +75,7 @@ class NetworkServers:
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
-            self._rules.set_ports("dns", self._dns_frontends)
+            self._rules.set_ports(DNS_SERVER, self._dns_frontends)
 
     async def use(self, layout: Layout | None, cluster: wire.ClusterNetwork) -> None:
         """Moves the servers to the layout's gateway, or stops them if the layout is None.
@@ -105,7 +105,7 @@ class NetworkServers:
             with bound:
                 ports[protocol] = bound.getsockname()[1]
         self._dns_ports = ports
-        self._rules.set_ports("dns", self._dns_frontends)
+        self._rules.set_ports(DNS_SERVER, self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
         if not netns.node.is_apart:
@@ -126,6 +126,7 @@ class NetworkServers:
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts a task for each server. `synced` is set once a master has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
+        supervisor.start("dns-flows", self._rules.delete_stale_dns_flows)
         if not netns.node.is_apart:
             supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
 
