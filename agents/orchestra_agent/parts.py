@@ -9,7 +9,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra_agent.address_change import AddressChangeHandler
 from orchestra_agent.identity.node import NodeIdentity
-from orchestra_agent.identity.tokens import NodeTokens
+from orchestra_agent.identity.node_tokens import NodeTokens
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.lease import NodeLease
 from orchestra_agent.life.environment import NodeFacts

@@ -68,7 +68,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert "orchestra_agent.pods.worker" not in agent
-    assert count_own(agent) <= 385
+    assert count_own(agent) <= 343
 
 
 def test_a_master_answers_without_its_control_plane() -> None:

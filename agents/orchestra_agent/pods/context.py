@@ -10,7 +10,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.identity.tokens import NodeTokens, PodTokens
+from orchestra_agent.identity.node_tokens import NodeTokens
 from orchestra_agent.images.contract import ONLY_FOLDERS, Images
 from orchestra_agent.life import instructions
 from orchestra_agent.life.configs import Configs
@@ -23,8 +23,6 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.services.host_ports import PortReservations
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.persistent import VolumeAccess
 
 
 class Reporter(Protocol):
@@ -110,24 +108,6 @@ class WorkerContext:
             return "this node's agent runs with --images=ignore"
         return "" if self.runtime.isolation == NAMESPACES else ONLY_FOLDERS
 
-    def volume_access(self, pod: core.Pod) -> VolumeAccess:
-        """What a pod's persistent volumes need."""
-
-        def record(reason: str, message: str) -> None:
-            self.reporter.record(pod, instructions.RecordEvent("Normal", reason, message, ""))
-
-        return VolumeAccess(self.volumes, self.mount_namespace, record)
-
-    def tokens_of(
-        self,
-        pod: core.Pod,
-        directory: PodDirectory,
-        changed: Callable[[], None],
-        masters: Callable[[str], str],
-    ) -> PodTokens:
-        """A pod's tokens, not started yet."""
-
-        def warn(message: str) -> None:
-            self.reporter.record(pod, instructions.RecordEvent("Warning", "TokenMissing", message, ""))
-
-        return PodTokens(pod, self.tokens, directory, self.runtime.spawner_root, changed, warn, masters)
+    def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:
+        """Sends an event about a pod as a whole. event_type: Normal or Warning."""
+        self.reporter.record(pod, instructions.RecordEvent(event_type, reason, message, ""))

@@ -5,6 +5,7 @@ The outcomes go back to the machine as events, through the worker's mailbox.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, assert_never
 
 from orchestra.aio.actor import Actor
@@ -14,6 +15,7 @@ from orchestra.objects.pods.readiness import gates_of, is_doubted, is_ready
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.identity.tokens import PodTokens
 from orchestra_agent.life import checkpoint, events, instructions, resize
 from orchestra_agent.life.admission import refusal
 from orchestra_agent.life.configs import Key
@@ -34,6 +36,7 @@ from orchestra_agent.pods.timers import Timers
 from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.persistent import VolumeAccess
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 
 log = get_logger("agent.pod")
@@ -66,8 +69,14 @@ class PodWorker(Actor[Message]):
         self.network = network = Attachment(pod, self.state, context, ports or {})
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
         root = context.runtime.spawner_root
-        self._tokens = tokens = context.tokens_of(
-            pod, self._directory, self._sources_changed, network.masters
+        self._tokens = tokens = PodTokens(
+            pod,
+            context.tokens,
+            self._directory,
+            root,
+            self._sources_changed,
+            partial(context.record, pod, "Warning", "TokenMissing"),
+            network.masters,
         )
         self._volumes = PodVolumes(
             pod,
@@ -76,7 +85,7 @@ class PodWorker(Actor[Message]):
             context.configs,
             root,
             tokens.projected,
-            context.volume_access(pod),
+            VolumeAccess(context.volumes, context.mount_namespace, partial(context.record, pod, "Normal")),
         )
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._fire)

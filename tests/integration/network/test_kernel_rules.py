@@ -19,8 +19,8 @@ from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network import devices, firewall, iptables, nftables
 from orchestra_agent.network.covered_ports import CoveredPorts
-from orchestra_agent.network.frontends import Frontend, Rank, Target
-from orchestra_agent.network.kernel_services import KernelServices, has_tables
+from orchestra_agent.network.frontends import Frontend, Rank, Target, dns_frontends
+from orchestra_agent.network.kernel_services import DNS_SERVER, KernelServices, has_tables
 from orchestra_agent.network.last_answers import wait_for_answers
 from orchestra_agent.network.mending import Snapshot
 from orchestra_agent.network.peers import PeerRoutes
@@ -266,6 +266,33 @@ def test_removal_leaves_only_what_others_have_made():
         run("ip", "address", "delete", f"{LAYOUT.address}/32", "dev", "lo")
         devices.remove(LAYOUT.names)
         assert machine() == before
+
+
+async def test_a_resolver_that_keeps_its_socket_follows_the_dns_server_to_a_new_port(node):
+    gateway = str(LAYOUT.families[0].gateway)
+    old, new, resolver = (node.stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(3))
+    rules = KernelServices(ServiceCatalog())
+    await rules.use(LAYOUT)
+    resolver.connect((gateway, 53))
+
+    async def serve_from(server):
+        server.bind((gateway, 0))
+        ports = {socket.IPPROTO_UDP: server.getsockname()[1]}
+        rules.set_ports(DNS_SERVER, lambda layout: dns_frontends(layout, ports, None))
+        await rules.sync()
+
+    def reaches(server):
+        resolver.send(b"query")
+        return select.select([server], [], [], 0)[0]
+
+    await serve_from(old)
+    await until(lambda: reaches(old))
+    await serve_from(new)
+    assert not reaches(new)
+    deleting = asyncio.create_task(rules.delete_stale_dns_flows())
+    await until(lambda: reaches(new))
+    deleting.cancel()
+    await asyncio.wait([deleting])
 
 
 async def test_flushed_rules_come_back(node):
