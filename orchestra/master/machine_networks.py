@@ -2,10 +2,10 @@
 
 import asyncio
 import errno
+import os
 import re
 import socket
 import struct
-import uuid
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from ipaddress import IPv4Network, IPv6Network, ip_network
@@ -83,7 +83,7 @@ class Reservations:
         before, self._sockets = self._sockets, []
         for network in networks:
             self._sockets.append(socket.socket(socket.AF_UNIX))
-            self._sockets[-1].bind(f"\0{_SOCKET},{network},{cluster},{uuid.uuid4().hex[:16]}")
+            self._sockets[-1].bind(f"\0{_SOCKET},{network},{cluster},{os.urandom(8).hex()}")
         for each in before:
             each.close()
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import hashlib
-import uuid
+import os
 from ipaddress import ip_address, ip_network
 from typing import Final
 
@@ -50,7 +50,7 @@ class MasterNetwork:
         self.ranges = ClusterRanges()
         # Masters that found a cluster together share this name, so that they do not avoid each other's
         # ranges.
-        shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or uuid.uuid4()
+        shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
         self._founding = _FOUNDING + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
     def close(self) -> None:

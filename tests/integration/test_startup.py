@@ -21,7 +21,7 @@ from tests.integration.objects.test_imports import loaded_by
 _PRINTS_ITS_MODULES = (
     "import sys; from orchestra.cli.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
 )
-_UNUSED_LIBRARIES = {"aiohttp", "dnslib", "grpc", "h11", "joserfc", "yaml", "zipfile"}
+_UNUSED_LIBRARIES = {"aiohttp", "dnslib", "grpc", "h11", "joserfc", "uuid", "yaml", "zipfile"}
 
 
 def count_own(modules: set[str]) -> int:

@@ -1,6 +1,5 @@
 """The Cluster service: a master's version and status, and the members of the replicated store."""
 
-import platform
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import field
 from itertools import islice
@@ -68,6 +67,8 @@ class ClusterService:
         self._masters = members
 
     async def Version(self, request: api.VersionRequest, context: Context) -> Any:
+        import platform
+
         return api.VersionResponse(
             version=__version__,
             python=platform.python_version(),

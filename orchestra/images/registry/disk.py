@@ -5,8 +5,8 @@ import contextlib
 import errno
 import hashlib
 import os
+import secrets
 import threading
-import uuid
 from collections.abc import Callable, Container, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -15,6 +15,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 from orchestra.base.errors import Unavailable
 from orchestra.base.room import Room
 from orchestra.base.systems import sync_data
+from orchestra.base.uuids import uuid4_of
 from orchestra.images.oci.digests import Digester, check_digest
 from orchestra.images.registry.errors import Refusal
 
@@ -143,7 +144,7 @@ class Disk:
                 if not folder.exists():
                     folder.mkdir(0o700, parents=True, exist_ok=True)
                     _sync(folder.parent)
-        path = self._drafts / str(uuid.uuid4())
+        path = self._drafts / uuid4_of(secrets.randbits(128))
         path.touch(0o600)
         return Draft(path)
 

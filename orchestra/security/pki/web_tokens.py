@@ -5,7 +5,7 @@ joserfc is imported where it is used, because many masters never read a token, a
 
 import base64
 import json
-import uuid
+import secrets
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import Unauthorized
+from orchestra.base.uuids import uuid4_of
 from orchestra.security.auth.model import service_account_user
 from orchestra.security.pki.keys import load_private
 
@@ -29,7 +30,6 @@ DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDI
 # A token for any of these is for the cluster's own API.
 API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
 _ALGORITHM: Final = "ES256"
-_ECDSA: Final = ec.ECDSA(hashes.SHA256())
 
 
 class Claims(NamedTuple):
@@ -74,7 +74,7 @@ def sign(claims: Claims, private_key: bytes) -> str:
         "aud": list(claims.audiences),
         "iat": claims.issued_seconds,
         "nbf": claims.issued_seconds,
-        "jti": claims.id or str(uuid.uuid4()),
+        "jti": claims.id or uuid4_of(secrets.randbits(128)),
         "exp": claims.expires_seconds,
         "kubernetes.io": bound,
         "orchestra.dev/holder": claims.holder,
@@ -82,7 +82,7 @@ def sign(claims: Claims, private_key: bytes) -> str:
     # A master signs one for each pod that starts, and joserfc takes longer for its checks than for signing.
     # Source: RFC 7515 §7.1, RFC 7518 §3.4.
     signed = _header(claims.key) + b"." + _part(json.dumps(content).encode())
-    r, s = decode_dss_signature(load_private(private_key).sign(signed, _ECDSA))
+    r, s = decode_dss_signature(load_private(private_key).sign(signed, ec.ECDSA(hashes.SHA256())))
     return (signed + b"." + _part(r.to_bytes(32) + s.to_bytes(32))).decode()
 
 

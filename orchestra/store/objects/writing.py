@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
+from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
@@ -120,9 +121,7 @@ class Writer:
 
     def new_uid(self) -> str:
         """A fresh uid."""
-        # Version 4 of RFC 9562. Every pod and every event needs one, and the module uuid is slow.
-        digits = f"{self.rng.getrandbits(128) & ~(0xF000_C000 << 48) | 0x4000_8000 << 48:032x}"
-        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+        return uuid4_of(self.rng.getrandbits(128))
 
     def _with_identity(self, obj: ApiObject) -> ApiObject:
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")

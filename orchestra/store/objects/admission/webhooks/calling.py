@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import field
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from orchestra.aio.turns import ACCOUNT, Turns, aside_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
+from orchestra.base.uuids import uuid4_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
@@ -111,7 +111,7 @@ class Calls:
         self, hook: Hook, record: Record, attributes: Attributes, form: Resource, seconds: float
     ) -> tuple[reviews.Verdict, list[Json]]:
         ends = _now() + seconds
-        uid = str(UUID(int=self._rng.getrandbits(128), version=4))
+        uid = uuid4_of(self._rng.getrandbits(128))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
         ACCOUNT.get().stand_aside()
         try:
