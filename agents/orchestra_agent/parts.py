@@ -9,7 +9,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra_agent.address_change import AddressChangeHandler
 from orchestra_agent.identity.node import NodeIdentity
-from orchestra_agent.identity.tokens import NodeTokens
+from orchestra_agent.identity.node_tokens import NodeTokens
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.lease import NodeLease
 from orchestra_agent.life.environment import NodeFacts
@@ -28,7 +28,6 @@ from orchestra_agent.pods.allocatable import Allocatable
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.pods.evictions import Evictions
-from orchestra_agent.pods.launch import base_environment
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.static import StaticPods
 from orchestra_agent.proxy_switch import ProxySwitch
@@ -99,7 +98,7 @@ class Parts:
             self.address.value,
             self.allocatable.amounts["cpu"],
             self.allocatable.amounts["memory"],
-            base_environment(),
+            facts.base_environment(),
         )
         listener = NetworkListener(
             self.reporter.node_changed,

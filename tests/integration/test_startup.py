@@ -21,7 +21,7 @@ from tests.integration.objects.test_imports import loaded_by
 _PRINTS_ITS_MODULES = (
     "import sys; from orchestra.cli.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
 )
-_UNUSED_LIBRARIES = {"aiohttp", "dnslib", "grpc", "h11", "joserfc", "yaml", "zipfile"}
+_UNUSED_LIBRARIES = {"aiohttp", "dnslib", "grpc", "h11", "joserfc", "uuid", "yaml", "zipfile"}
 
 
 def count_own(modules: set[str]) -> int:
@@ -67,7 +67,8 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     assert count_own(master) <= 910
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
-    assert count_own(agent) <= 385
+    assert "orchestra_agent.pods.worker" not in agent
+    assert count_own(agent) <= 343
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
