@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 COSTS_FILE = "tests/costs.txt"
-# The most CPU time that the files in COSTS_FILE may add up to. On two cores, this leaves a tenth of the 20 minutes
-# of `./scripts/test` for the checks, the collection of the tests and idle time.
-BUDGET_CPU_SECONDS = 2160
+# The most CPU time that the files in COSTS_FILE may add up to. Two cores have 2,400 s in the 20 minutes of
+# `./scripts/test`. The rest is for the checks, the collection of the tests, and work that is counted for no file.
+BUDGET_CPU_SECONDS = 1800
+_FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # A file has grown if it needs this many times its recorded CPU time, and at least this many seconds more.
 _GROWN_FACTOR = 1.5
 _GROWN_SECONDS = 3.0
@@ -35,6 +36,10 @@ class Cost(NamedTuple):
 Costs = Mapping[str, Cost]
 
 
+def in_first_tier(file: str) -> bool:
+    return file.startswith(_FIRST_TIER)
+
+
 def load(root: Path) -> dict[str, Cost]:
     """Reads the recorded costs of a checkout, by the path of each file."""
     path = root / COSTS_FILE
@@ -54,11 +59,14 @@ def total_cpu_seconds(costs: Costs) -> float:
 
 
 def slowdown(measured: Costs, recorded: Costs) -> float:
-    """Returns how many times more CPU time the typical file needs on this machine than it did when recorded."""
+    """Returns how many times slower this machine is than the one on which the costs were recorded.
+
+    Only the first tier counts. A slower start of the product makes the whole second tier cost more, which is growth.
+    """
     ratios = [
         cost.cpu_seconds / recorded[file].cpu_seconds
         for file, cost in measured.items()
-        if file in recorded and recorded[file].cpu_seconds >= _SAMPLE_MIN_SECONDS
+        if in_first_tier(file) and file in recorded and recorded[file].cpu_seconds >= _SAMPLE_MIN_SECONDS
     ]
     return statistics.median(ratios) if len(ratios) >= _SAMPLE_MIN_FILES else 1.0
 

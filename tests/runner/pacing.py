@@ -14,9 +14,8 @@ import time
 from enum import Enum, auto
 from pathlib import Path
 
-from scripts.testing.costs import Costs
+from scripts.testing.costs import Costs, in_first_tier
 
-_FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # A file whose cost is not recorded may be slow, so it starts early.
 _UNKNOWN_SECONDS = 30.0
 # The idle time is measured over this span, in which a file that has just started shows what it needs.
@@ -32,10 +31,6 @@ class Turn(Enum):
     REGULAR = auto()
     # It uses time that the others leave.
     FILLER = auto()
-
-
-def in_first_tier(file: str) -> bool:
-    return file.startswith(_FIRST_TIER)
 
 
 def queue_order(files: list[str], recorded: Costs) -> list[str]:

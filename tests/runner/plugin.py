@@ -14,9 +14,10 @@ import pytest
 
 from scripts.own_network import own_network
 from scripts.testing import costs
+from scripts.testing.costs import in_first_tier
 from tests.runner import enclosure, workers
 from tests.runner.cost_report import CostReport
-from tests.runner.pacing import in_first_tier, queue_order
+from tests.runner.pacing import queue_order
 from tests.runner.workers import Reports, file_of
 
 REPEATS = 3

@@ -14,8 +14,9 @@ from multiprocessing.connection import Connection, Pipe, wait
 
 import pytest
 
+from scripts.testing.costs import in_first_tier
 from tests.runner import cpu_time, enclosure, recording
-from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, in_first_tier, next_turn
+from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
 
 # How long tests may take to clean up after Ctrl-C.
 _TEARDOWN_SECONDS = 30.0

@@ -5,7 +5,7 @@ from scripts.testing import costs
 from scripts.testing.changed import within_budget
 from scripts.testing.costs import Cost
 
-RECORDED = {f"tests/test_{number}.py": Cost(4.0, 9.0) for number in range(12)}
+RECORDED = {f"tests/unit/test_{number}.py": Cost(4.0, 9.0) for number in range(12)}
 
 
 def test_the_recorded_costs_fit_the_budget():
@@ -14,18 +14,24 @@ def test_the_recorded_costs_fit_the_budget():
 
 
 def test_a_slow_machine_is_not_growth():
-    measured = dict.fromkeys(RECORDED, Cost(8.0, 9.0)) | {"tests/test_3.py": Cost(13.0, 9.0)}
+    measured = dict.fromkeys(RECORDED, Cost(8.0, 9.0)) | {"tests/unit/test_3.py": Cost(13.0, 9.0)}
     assert costs.slowdown(measured, RECORDED) == 2.0
-    assert costs.grown(measured, RECORDED) == ["tests/test_3.py"]
+    assert costs.grown(measured, RECORDED) == ["tests/unit/test_3.py"]
+
+
+def test_a_second_tier_that_is_slower_throughout_has_grown():
+    second_tier = [f"tests/integration/test_{number}.py" for number in range(30)]
+    recorded = RECORDED | dict.fromkeys(second_tier, Cost(4.0, 9.0))
+    assert costs.grown(RECORDED | dict.fromkeys(second_tier, Cost(8.0, 9.0)), recorded) == sorted(second_tier)
 
 
 def test_a_few_files_do_not_tell_the_speed_of_the_machine():
-    assert costs.grown({"tests/test_3.py": Cost(8.0, 9.0)}, RECORDED) == ["tests/test_3.py"]
+    assert costs.grown({"tests/unit/test_3.py": Cost(8.0, 9.0)}, RECORDED) == ["tests/unit/test_3.py"]
 
 
 def test_a_new_file_is_growth_unless_it_is_cheap():
-    measured = RECORDED | {"tests/test_cheap.py": Cost(1.0, 1.0), "tests/test_dear.py": Cost(5.0, 5.0)}
-    assert costs.grown(measured, RECORDED) == ["tests/test_dear.py"]
+    measured = RECORDED | {"tests/test_cheap.py": Cost(1.0, 1.0), "tests/test_expensive.py": Cost(5.0, 5.0)}
+    assert costs.grown(measured, RECORDED) == ["tests/test_expensive.py"]
 
 
 def test_saved_costs_are_read_back(tmp_path):

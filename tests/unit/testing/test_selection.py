@@ -189,7 +189,7 @@ def test_other_files_select_the_tests_that_refer_to_them(path, expected):
     assert selection.notes or not selection.is_everything
 
 
-def test_tests_that_run_more_of_the_edited_function_come_first_unless_they_are_dear():
+def test_tests_that_run_more_of_the_edited_function_come_first_unless_they_are_expensive():
     selection = edited("if export:", "if not export:")
     assert selection.in_order({})[0] == "tests/test_a.py"
     assert selection.in_order({"tests/test_a.py": Cost(100.0, 100.0)})[-1] == "tests/test_a.py"
