@@ -32,7 +32,8 @@ def __open_hits__():
             # mmap keeps a duplicate of the descriptor, which gets the lowest free number.
             duplicate = posix.dup(file.fileno())
             posix.close(duplicate)
-            builtins.{name} = mmap.mmap(file.fileno(), 0)
+            # The second name keeps it from ever being freed, when it would close that number again.
+            builtins.{name} = builtins.__first_hits__ = mmap.mmap(file.fileno(), 0)
             posix.close(duplicate)
     except (ImportError, OSError):
         builtins.{name} = dict()

@@ -33,8 +33,11 @@ FILES = {
     "tests/unit/test_direct.py": """
 import runpy
 
+# This runs in pytest's first process, before each file gets a record of its own.
+sign = runpy.run_path("agents/server.py")["sign"]
+
 def test_positive():
-    assert runpy.run_path("agents/server.py")["sign"](1) == "größer"
+    assert sign(1) == "größer"
 """,
     # This child gets no environment and no `site`, and has no chance to save anything.
     "tests/integration/test_child.py": """
