@@ -7,12 +7,11 @@ Python 3.11 it doubles the CPU time, at which tests miss their deadlines.
 """
 
 import ast
+import zlib
 from pathlib import Path
 
 from scripts.testing.statements import Statement
 
-# The name of the mapped file in `builtins`, where `tests/runner/recording.py` replaces it for each file of tests.
-HITS = "__hits__"
 # Within the copy: the file that probes write to, and the folder with one such file for each file of tests.
 HITS_FILE = "build/probes/hits"
 HITS_OF_TESTS = "build/probes/tests"
@@ -33,7 +32,7 @@ def __open_hits__():
             duplicate = posix.dup(file.fileno())
             posix.close(duplicate)
             # The second name keeps it from ever being freed, when it would close that number again.
-            builtins.{name} = builtins.__first_hits__ = mmap.mmap(file.fileno(), 0)
+            builtins.{name} = builtins.{name}first__ = mmap.mmap(file.fileno(), 0)
             posix.close(duplicate)
     except (ImportError, OSError):
         builtins.{name} = dict()
@@ -44,6 +43,14 @@ del __open_hits__
 """
 
 
+def variable_for(hits_file: Path) -> str:
+    """Returns the name of the mapped file in `builtins`, where `tests/runner/recording.py` replaces it.
+
+    It depends on the path, because the tests of this module record a small project while they are being recorded.
+    """
+    return f"__hits_{zlib.crc32(bytes(hits_file)):x}__"
+
+
 def instrument(source: str, statements: list[Statement], first_offset: int, hits_file: Path) -> str:
     """Returns the source of a module with probes. The n-th of its statements sets the byte at `first_offset + n`.
 
@@ -52,6 +59,7 @@ def instrument(source: str, statements: list[Statement], first_offset: int, hits
     """
     if not statements:
         return source
+    variable = variable_for(hits_file)
     # Python counts columns in bytes.
     lines = source.encode().splitlines(keepends=True)
     # What to insert at each line and column.
@@ -62,12 +70,12 @@ def instrument(source: str, statements: list[Statement], first_offset: int, hits
         if isinstance(node, ast.If) and lines[line - 1].startswith(b"elif", node.col_offset):
             # No statement can stand before an `elif`, so the probe becomes a part of its condition.
             test = node.test
-            insertions.append((test.lineno, test.col_offset, f"{HITS}.__setitem__({offset}, 1) or ("))
+            insertions.append((test.lineno, test.col_offset, f"{variable}.__setitem__({offset}, 1) or ("))
             insertions.append((test.end_lineno or 0, test.end_col_offset or 0, ")"))
         else:
             # The docstring and imports from `__future__`, which have to stay in front, are no statements.
-            prelude = _PRELUDE.format(name=HITS, path=str(hits_file)) if offset == first_offset else ""
-            insertions.append((line, 0, f"{prelude}{' ' * node.col_offset}{HITS}[{offset}] = 1\n"))
+            prelude = _PRELUDE.format(name=variable, path=str(hits_file)) if offset == first_offset else ""
+            insertions.append((line, 0, f"{prelude}{' ' * node.col_offset}{variable}[{offset}] = 1\n"))
     for line, column, text in sorted(insertions, reverse=True):
         lines[line - 1] = lines[line - 1][:column] + text.encode() + lines[line - 1][column:]
     return b"".join(lines).decode()

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from orchestra_agent.runtime.spawner import syscalls
-from scripts.testing.probes import HITS, HITS_FILE, HITS_OF_TESTS
+from scripts.testing.probes import HITS_FILE, HITS_OF_TESTS, variable_for
 
 
 def begin(root: Path, test_file: str) -> None:
@@ -23,7 +23,7 @@ def begin(root: Path, test_file: str) -> None:
     with own.open("a+b") as file:
         file.truncate(shared.stat().st_size)
         os.fchmod(file.fileno(), 0o666)
-        setattr(builtins, HITS, mmap.mmap(file.fileno(), 0))
+        setattr(builtins, variable_for(shared), mmap.mmap(file.fileno(), 0))
     # Some workers have no mount namespace yet.
     syscalls.unshare(syscalls.CLONE_NEWNS)
     syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
