@@ -27,8 +27,8 @@ def sign(number):
     return "never asked"
 '''
 FILES = {
-    ".gitignore": "__pycache__\n.pytest_cache\n",
-    "pytest.ini": "[pytest]\naddopts = -p tests.runner.plugin\n",
+    ".gitignore": "__pycache__\n.pytest_cache\ntemporary\n",
+    "pytest.ini": "[pytest]\naddopts = -p tests.runner.plugin --basetemp=temporary\n",
     "agents/server.py": SERVER,
     "tests/unit/test_direct.py": """
 import runpy
