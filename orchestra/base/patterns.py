@@ -1,7 +1,7 @@
 """Regular expressions that are compiled at their first use.
 
-Compiling one takes 0.1 to 0.5 ms, and a process uses few of those that its modules define. Modules that every
-master, agent or command imports therefore use `lazy_pattern` in place of `re.compile`.
+Compiling a pattern takes 0.1 to 0.5 ms, and a process uses only a few of the patterns in its modules. Modules
+that every master, agent or command imports therefore use `lazy_pattern` in place of `re.compile`.
 
 Call the methods of the result. The functions of `re`, such as `re.sub(pattern, ...)`, do not accept it.
 """

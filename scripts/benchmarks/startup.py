@@ -125,7 +125,7 @@ async def _first_answer(port: int) -> AsyncIterator[Client]:
 
 
 def _tree_cpu_ms(pid: int) -> float:
-    """The processor time of a process and of its descendants, also of those that have ended."""
+    """Returns the CPU time of a process and all its descendants, including descendants that have exited."""
     seconds = 0.0
     for member in (pid, *descendants(pid)):
         try:

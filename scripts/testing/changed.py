@@ -68,7 +68,7 @@ def _duration(files: list[str], recorded: Costs, cores: int) -> str:
 
 
 def _plan(selection: Selection, recorded: Costs, minutes: float) -> tuple[list[str], str]:
-    """Returns the files to run, and what to say about those that are affected and do not fit."""
+    """Returns the files to run, and a message about the affected files that exceed the time limit."""
     cores = len(os.sched_getaffinity(0))
     affected = selection.in_order(recorded)
     _say(f"{len(affected)} files of tests are affected ({_duration(affected, recorded, cores)})")

@@ -70,7 +70,7 @@ class References:
         return next((self._naming[name] for name in names if self._naming[name]), set())
 
     def tests_that_use(self, path: str) -> list[list[str]]:
-        """Returns the test files that use `path`: first those that do so directly, then through one other text, and so on."""
+        """Returns the test files that use `path`: one list for each distance, direct users first."""
         reached = {path}
         last = {path}
         by_distance = []

@@ -30,7 +30,7 @@ _FOUNDATIONS = (
 )
 # These tests read the manual and the source files as text, which coverage does not show.
 _ALWAYS = ("tests/unit/test_docs.py", "tests/unit/test_docstrings.py", "tests/unit/test_child_programs.py")
-# Changes to these need no further tests than those that name them.
+# If no test refers to one of these files, a change to it selects nothing instead of every test.
 _HARMLESS = re.compile(rf"docs/.*|.*\.md|scripts/.*|tests/.*\.py|\.\w.*|{COSTS_FILE}|{MAP_FILE}")
 
 # How much each kind of evidence adds to a test file's closeness. The weight is shared among all files that give the

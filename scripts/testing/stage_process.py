@@ -15,7 +15,7 @@ _WATCHDOG = 'read -r _; kill -s INT -- "-$0"'
 
 
 class Interrupts:
-    """Counts SIGINT and SIGTERM from its creation on, so that they no longer end this process."""
+    """Installs handlers that count SIGINT and SIGTERM instead of ending this process."""
 
     def __init__(self) -> None:
         self.count = 0

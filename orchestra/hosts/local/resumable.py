@@ -35,7 +35,7 @@ class ResumableCluster(LocalCluster):
     _is_resumed = False
 
     async def start(self) -> None:
-        """Starts all processes. A resumed cluster only watches those that it has."""
+        """Starts all processes. In a resumed cluster they are already running, and are only watched."""
         if self._is_resumed:
             for member in self.members():
                 self._start_watching(member)
