@@ -1,6 +1,11 @@
-"""One real cluster for each file of tests, and a namespace for each test."""
+"""The real clusters of the conformance tests, and a namespace for each test.
 
-from collections.abc import AsyncIterator
+Files with the same `pytest.mark.batch` share a cluster, so their tests must leave its nodes running and remove what
+they create outside their namespace. A file without the mark has a cluster of its own.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 
 import pytest
 import pytest_asyncio
@@ -13,29 +18,49 @@ from tests.integration.clusters import cluster_of, patient_client
 
 # What a node says it has, whatever this machine is.
 CAPACITY = "cpu=4,memory=4Gi,pods=110"
+# Many tests name made-up images, which no registry is to be asked for.
+AGENT_FLAGS = ("--images=ignore",)
 
 
-@pytest.fixture(scope="module")
-def agent_flags() -> list[str]:
-    """Many tests name made-up images, which no registry is to be asked for."""
-    return ["--images=ignore"]
-
-
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def cluster(agent_flags: list[str]) -> AsyncIterator[LocalCluster]:
-    """A master and two ready agents. Containers that keep ending are started again without a long wait."""
+@asynccontextmanager
+async def two_nodes(agent_flags: Sequence[str]) -> AsyncIterator[LocalCluster]:
+    """Runs a master and two ready agents. Containers that keep ending are started again without a long wait."""
     flags = ("--max-container-restart-period", "100ms", *agent_flags)
     async with cluster_of(2, capacity=CAPACITY, agent_flags=flags, keep=False) as (cluster, _):
         yield cluster
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
+@pytest.fixture(scope="module")
+def agent_flags() -> Sequence[str]:
+    """A file that has a cluster of its own may override this fixture."""
+    return AGENT_FLAGS
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def cluster_of_file(agent_flags: Sequence[str]) -> AsyncIterator[LocalCluster]:
+    async with two_nodes(agent_flags) as cluster:
+        yield cluster
+
+
+@pytest_asyncio.fixture(scope="session", loop_scope="session")
+async def cluster_of_batch() -> AsyncIterator[LocalCluster]:
+    async with two_nodes(AGENT_FLAGS) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(request: pytest.FixtureRequest) -> LocalCluster:
+    is_shared = request.node.get_closest_marker("batch") is not None
+    return request.getfixturevalue("cluster_of_batch" if is_shared else "cluster_of_file")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def client(cluster: LocalCluster) -> AsyncIterator[Client]:
     async with patient_client(cluster.server) as client:
         yield client
 
 
-@pytest_asyncio.fixture(loop_scope="module")
+@pytest_asyncio.fixture(loop_scope="session")
 async def place(
     cluster: LocalCluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Place]:
@@ -49,5 +74,6 @@ async def place(
     try:
         yield Place(client, cluster, name)
     finally:
-        await client.delete_collection("pods", name, grace_seconds=0)
+        # The namespace comes first, so that no controller can replace the pods.
         await client.delete(NAMESPACE, "", name)
+        await client.delete_collection("pods", name, grace_seconds=0)

@@ -9,7 +9,7 @@ from tests.conformance.place import Manifest, Place, config_map, keeper
 from tests.conformance.test_sig_apps import STUCK
 from tests.conformance.test_sig_cli import written
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps")]
 KINDS = pytest.mark.parametrize("kind", ["DaemonSet", "StatefulSet"])
 
 

@@ -12,7 +12,7 @@ from tests.images import PATH, busybox, layer, programs, registry
 from tests.needs import needs_pod_network, require
 from tests.waiting import until_read
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), needs_pod_network]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "postgres.yaml"
 ENTRY_POINT = """#!/bin/sh -e

@@ -12,7 +12,7 @@ from tests.images import busybox, registry
 from tests.needs import require
 from tests.unit.images.building.sources import folder, wheel
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.beyond]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.beyond]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from tests.conformance.resources import has, patch_of, resources
 from tests.needs import needs_root
 from tests.waiting import until
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_resize_that_has_no_room_waits(place: Place) -> None:

@@ -15,7 +15,7 @@ from orchestra.objects.kinds import (
 )
 from tests.conformance.place import Place, config_map, keeper
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 def value(obj: Any) -> str:

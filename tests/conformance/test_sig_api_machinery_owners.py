@@ -28,7 +28,7 @@ from tests.conformance.place import (
     pod,
 )
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 # -- garbage collection ----------------------------------------------------------------------------------------

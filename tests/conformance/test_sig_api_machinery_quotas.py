@@ -11,7 +11,7 @@ from tests.conformance.policies import asking, quota, service, texts
 from tests.conformance.verbs import copies
 from tests.waiting import until
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 async def uses(place: Place, used: Manifest, name: str = "q") -> Any:

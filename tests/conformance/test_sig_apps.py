@@ -31,7 +31,7 @@ from tests.conformance.place import (
 )
 from tests.conformance.traffic import get
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps")]
 
 # A second version of a program that sleeps.
 OTHER = container(*SLEEP, env=[{"name": "VERSION", "value": "2"}])

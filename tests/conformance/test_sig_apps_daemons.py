@@ -11,7 +11,7 @@ from tests.conformance.test_sig_apps import STUCK, to_version
 from tests.conformance.traffic import get
 from tests.integration.examples import EXAMPLES
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps")]
 
 
 def daemon_set(name: str, colour: str = "", **spec: Any) -> Manifest:

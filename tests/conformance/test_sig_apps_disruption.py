@@ -14,7 +14,8 @@ from tests.conformance.place import Place, condition, is_deleting, is_ready, is_
 from tests.conformance.policies import budget, quota
 from tests.conformance.verbs import copies
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+# This file is in no batch: a drain would meet the pods of the test before, whose namespace is still being deleted.
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 WEB = {"app": "web"}
 GATE = "example.com/registered"

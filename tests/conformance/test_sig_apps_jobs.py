@@ -24,7 +24,7 @@ from tests.conformance.place import (
 )
 from tests.conformance.verbs import every_verb, status_verbs
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps")]
 
 FOREVER = "exec sleep infinity"
 ONLY_FIRST_ENDS = f'[ "$JOB_COMPLETION_INDEX" = 0 ] || {FOREVER}'

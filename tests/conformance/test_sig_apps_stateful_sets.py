@@ -36,7 +36,7 @@ from tests.conformance.test_sig_apps import (
 from tests.conformance.test_sig_network_dns import full, glibc_finds
 from tests.needs import needs_pod_network
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps")]
 
 GATE = "example.com/healthy"
 

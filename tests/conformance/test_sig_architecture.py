@@ -7,7 +7,7 @@ import pytest
 from orchestra.objects.kinds import NODE
 from tests.conformance.place import Place, is_ready
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 async def test_at_least_two_untainted_nodes(place: Place) -> None:

@@ -19,7 +19,7 @@ from tests.conformance.volumes import AT, mount
 from tests.needs import needs_root
 from tests.signing_requests import signing_request
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 # A pod starts with an empty token if its master is slow.
 AWAIT_TOKEN = f"cd {MOUNT_PATH}; until [ -s token ]; do sleep 0.1; done"

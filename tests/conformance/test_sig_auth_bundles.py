@@ -9,7 +9,7 @@ from tests.conformance.verbs import every_verb
 from tests.conformance.volumes import AT, mount
 from tests.signing_requests import authority, trust_bundle
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 def by_name(place: Place, number: int) -> Manifest:

@@ -11,7 +11,7 @@ import yaml
 from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, REPLICATION_CONTROLLER, SERVICE
 from tests.conformance.place import Manifest, Place, is_running, keeper, pod, server, shell
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 def written(folder: Path, *manifests: Manifest) -> Path:

@@ -10,7 +10,7 @@ from tests.conformance.place import Place
 from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("network"), needs_pod_network]
 
 
 def page(address: str, form: bytes | None = None) -> bytes:

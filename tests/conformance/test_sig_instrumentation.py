@@ -7,7 +7,7 @@ import pytest
 from orchestra.objects.kinds import EVENT
 from tests.conformance.place import Manifest, Place, names
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
 
 def event(place: Place, name: str, **labels: str) -> Manifest:

@@ -25,7 +25,7 @@ from tests.conformance.place import (
 )
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("network")]
 
 OF_SERVICE = "kubernetes.io/service-name"
 

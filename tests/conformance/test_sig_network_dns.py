@@ -19,14 +19,14 @@ from tests.conformance.place import Manifest, Place, is_ready, pod, shell
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), needs_pod_network]
 
 RESOLVER = "127.0.0.53"
 OUTSIDE = {"foo.example.com": "192.0.2.1", "bar.example.com": "192.0.2.2"}
 HTTP = [{"name": "http", "port": 80}]
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
+@pytest_asyncio.fixture(scope="module", loop_scope="session", autouse=True)
 async def resolv_conf(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Path]:
     """The cluster's processes get a resolv.conf of their own, which names an unbound on loopback."""
     folder = tmp_path_factory.mktemp("dns")

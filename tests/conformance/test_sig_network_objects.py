@@ -11,7 +11,7 @@ from tests.conformance.place import SLEEP, Manifest, Place, container, is_ready,
 from tests.conformance.test_sig_network import OF_SERVICE, service
 from tests.conformance.verbs import every_verb, status_verbs
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("network")]
 
 NETWORKING = "networking.k8s.io/v1"
 

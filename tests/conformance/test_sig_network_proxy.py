@@ -17,7 +17,7 @@ from orchestra.security.pki.certificates import issue
 from orchestra.security.pki.keys import new_key, public_key_of
 from tests.conformance.place import Manifest, Place, container, pod
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 METHODS = ("DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT")
 PORTS = {"one": 8001, "two": 8002, "tls": 8443}
@@ -29,7 +29,7 @@ def service(name: str, app: str, *ports: tuple[str, int, int | str]) -> Manifest
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def shared(cluster: LocalCluster, client: Client) -> Place:
     """The pod web; the Services web with one port, many with three, and empty without a pod."""
     place, key = Place(client, cluster, "default"), new_key()

@@ -11,7 +11,7 @@ from tests.conformance.networking import BOTH, becomes, netexec, service
 from tests.conformance.place import is_over, is_ready, pod, server, shell
 from tests.needs import needs_pod_network
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("network"), needs_pod_network]
 
 REFUSED = {"ConnectionRefusedError"}
 # So many draws miss one of two pods once in 10^12 runs.

@@ -19,7 +19,7 @@ from tests.conformance.place import (
 )
 from tests.needs import needs_root
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 def once(*containers: Any, **spec: Any) -> Any:

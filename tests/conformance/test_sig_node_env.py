@@ -8,7 +8,7 @@ from orchestra.objects.kinds import POD, SERVICE
 from tests.conformance.place import SLEEP, Manifest, Place, container, is_running, pod, shell
 from tests.conformance.volumes import AT, OF_CONFIG_MAP, OF_SECRET, Flavour, mount
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 def both(behaviour: str) -> Any:

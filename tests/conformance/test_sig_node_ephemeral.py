@@ -8,7 +8,7 @@ from orchestra.base.errors import Invalid
 from orchestra.objects.kinds import POD
 from tests.conformance.place import SLEEP, Place, container, is_ready, is_running, pod, restarts, shell
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 async def add(place: Place, *ephemeral: Any) -> Any:

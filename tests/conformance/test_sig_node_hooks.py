@@ -18,7 +18,7 @@ from tests.conformance.place import (
     shell,
 )
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 READY = {"httpGet": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 60}
 # However long a hook takes with little of the processor, it is not cut off.

@@ -15,7 +15,7 @@ from tests.conformance.traffic import get
 from tests.images import PATH, Link, busybox, layer, registry, usual_images
 from tests.needs import needs_pod_network
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), needs_pod_network]
 
 BUSYBOX = "busybox:1.37"
 

@@ -10,7 +10,7 @@ from orchestra.objects.kinds import CONFIG_MAP, POD, POD_TEMPLATE, RESOURCE_CLAI
 from tests.conformance.place import SLEEP, Manifest, Place, container, is_running, names, pod, template
 from tests.conformance.verbs import copies, every_verb, status_verbs
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 def config(kind: str, name: str, **fields: Any) -> Manifest:

@@ -24,7 +24,7 @@ from tests.conformance.place import (
     shell,
 )
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 async def test_qos_class(place: Place) -> None:

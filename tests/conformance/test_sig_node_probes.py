@@ -22,7 +22,7 @@ from tests.conformance.place import (
 )
 from tests.conformance.traffic import get
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 HTTP = {"httpGet": {"path": "/healthz", "port": "http"}}
 HEALTH = str(Path(__file__).parent / "health.py")

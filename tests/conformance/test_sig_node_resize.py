@@ -16,7 +16,7 @@ from tests.conformance.place import (
 from tests.conformance.resources import MIB, has, held, patch_of, resources, status_of
 from tests.needs import needs_root
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 
 @needs_root

@@ -12,7 +12,8 @@ from tests.conformance.place import Place, is_over, message, pod, shell
 from tests.needs import needs_root
 
 pytestmark = [
-    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.batch("node"),
     # Only root's agent can give these; CI is root.
     needs_root,
 ]

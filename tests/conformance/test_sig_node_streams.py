@@ -12,7 +12,7 @@ from orchestra.objects.kinds import POD
 from tests.conformance.place import SLEEP, Place, container, is_over, is_running, pod
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("node")]
 
 EVERY_BYTE = bytes(range(256)) * 40
 

@@ -9,7 +9,7 @@ from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS
 from tests.conformance.place import SLEEP, Place, container, is_running, is_true, pod, shell
 from tests.conformance.verbs import copies, every_verb
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 def wanting(name: str, cpu: str, **spec: Any) -> Any:

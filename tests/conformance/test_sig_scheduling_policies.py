@@ -22,13 +22,13 @@ from tests.conformance.place import (
 from tests.conformance.policies import asking, limit_range, texts
 from tests.conformance.verbs import every_verb
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 # Each of the two nodes has room for one.
 LARGE = container(*SLEEP, resources={"requests": {"cpu": "3"}})
 
 
-@pytest_asyncio.fixture(loop_scope="module", autouse=True)
+@pytest_asyncio.fixture(loop_scope="session", autouse=True)
 async def empty_nodes(place: Place) -> AsyncIterator[None]:
     """The next test needs the room, so the pods have to end before it begins."""
     yield

@@ -22,7 +22,7 @@ from tests.conformance.volumes import (
 )
 from tests.needs import needs_root
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("storage")]
 
 NON_ROOT = {"runAsUser": 1000}
 GROUP = {"runAsUser": 1000, "fsGroup": 1001}

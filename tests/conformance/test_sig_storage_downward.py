@@ -8,7 +8,7 @@ from orchestra.objects.kinds import NODE, POD
 from tests.conformance.place import Manifest, Place, is_over, pod, shell
 from tests.conformance.volumes import AT, LOOK, mount
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("storage")]
 
 RESOURCES = {"requests": {"cpu": "250m", "memory": "32Mi"}, "limits": {"cpu": "1250m", "memory": "64Mi"}}
 

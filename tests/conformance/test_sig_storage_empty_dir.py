@@ -8,7 +8,7 @@ from tests.conformance.place import Manifest, Place, pod, shell
 from tests.conformance.volumes import AT, mount
 from tests.needs import needs_root
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("storage")]
 
 MEMORY = {"medium": "Memory"}
 

@@ -11,7 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME, PERSISTENT_VO
 from tests.conformance.place import Manifest, Place
 from tests.conformance.verbs import copies, every_verb, status_verbs
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("storage")]
 
 
 async def _immutable(place: Place, kind: Kind, before: Any, after: str) -> None:

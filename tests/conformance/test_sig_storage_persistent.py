@@ -14,7 +14,7 @@ from tests.conformance.claims import claim, storage_class, user, volume
 from tests.conformance.place import Place, condition, is_deleting, is_over, is_running
 from tests.needs import needs_root
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("storage")]
 
 PV, PVC = PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 

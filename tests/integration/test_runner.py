@@ -112,6 +112,25 @@ def test_a_crash_fails_one_test_and_the_rest_of_its_file_runs(project):
     assert "the process that ran this test ended with status 7" in said
 
 
+SHARED_FIXTURE = """
+import pytest
+
+@pytest.fixture(scope="session")
+def cluster():
+    with open("cluster.runs", "a") as runs:
+        runs.write("x")
+"""
+
+
+def test_the_files_of_a_batch_share_their_fixtures(project):
+    project.write("tests/conftest.py", SHARED_FIXTURE)
+    for name, batch in {"a": "first", "b": "second", "c": "first"}.items():
+        text = f"import pytest\npytestmark = pytest.mark.batch({batch!r})\ndef test_it(cluster): pass\n"
+        project.write(f"tests/integration/test_{name}.py", text)
+    status, said = project.run()
+    assert (status, project.runs("cluster")) == (0, 2), said
+
+
 @pytest.mark.parametrize(("ci", "expected"), [("", 0), ("true", 1)])
 def test_what_is_left_out_is_named_and_fails_ci(project, ci, expected):
     project.write(

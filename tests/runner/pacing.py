@@ -14,10 +14,6 @@ import time
 from enum import Enum, auto
 from pathlib import Path
 
-from scripts.testing.costs import Costs, in_first_tier
-
-# A file whose cost is not recorded may be slow, so it starts early.
-_UNKNOWN_SECONDS = 30.0
 # The idle time is measured over this span, in which a file that has just started shows what it needs.
 LOOK_SECONDS = 0.25
 # With more idle time than this part of one core, there is room for another file.
@@ -31,16 +27,6 @@ class Turn(Enum):
     REGULAR = auto()
     # It uses time that the others leave.
     FILLER = auto()
-
-
-def queue_order(files: list[str], recorded: Costs) -> list[str]:
-    """Orders files so that the slowest are at both ends of the queue. The run then ends with quick ones."""
-
-    def seconds(file: str) -> float:
-        return recorded[file].elapsed_seconds if file in recorded else _UNKNOWN_SECONDS
-
-    second_tier = sorted((file for file in files if not in_first_tier(file)), key=seconds, reverse=True)
-    return second_tier + sorted(filter(in_first_tier, files), key=seconds)
 
 
 def next_turn(running: list[Turn], cores: int, at_most: int, idle_cores: float) -> Turn | None:

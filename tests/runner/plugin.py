@@ -15,9 +15,9 @@ import pytest
 from scripts.own_network import own_network
 from scripts.testing import costs
 from scripts.testing.costs import in_first_tier
-from tests.runner import enclosure, workers
+from tests.runner import enclosure, recording, workers
+from tests.runner.batches import batches_of, queue_order
 from tests.runner.cost_report import CostReport
-from tests.runner.pacing import queue_order
 from tests.runner.workers import Reports, file_of
 
 REPEATS = 3
@@ -53,6 +53,9 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "exhaustive: a slow variant of another test; it runs only with --exhaustive"
     )
+    config.addinivalue_line(
+        "markers", "batch(name): files with the same name share a process, and their session's fixtures"
+    )
     config.pluginmanager.register(_Run(config))
     config.pluginmanager.register(CostReport(config))
     # A shell starts background jobs with SIGINT ignored. Then nobody could interrupt the run, and the programs
@@ -73,14 +76,23 @@ def _has_failed(reports: Reports) -> bool:
     return any(report.failed for report in reports)
 
 
-def _by_file(session: pytest.Session) -> list[list[pytest.Item]]:
-    """Returns the tests of each file, in the order in which the files start."""
-    files: dict[str, list[pytest.Item]] = {}
+def _by_process(session: pytest.Session) -> list[list[pytest.Item]]:
+    """Returns the tests that each process runs, in the order in which the processes start."""
+    root = session.config.rootpath
+    tests: dict[str, list[pytest.Item]] = {}
+    marks: dict[str, str] = {}
     for item in session.items:
-        files.setdefault(file_of(item), []).append(item)
-    if session.config.option.in_order:
-        return list(files.values())
-    return [files[file] for file in queue_order(list(files), costs.load(session.config.rootpath))]
+        tests.setdefault(file_of(item), []).append(item)
+        if mark := item.get_closest_marker("batch"):
+            marks[file_of(item)] = mark.args[0]
+    recorded = costs.load(root)
+    # Coverage is recorded for each file, so the files must share neither a cluster nor a cache.
+    batches = (
+        [[file] for file in tests] if recording.is_on(root) else batches_of(list(tests), marks, recorded)
+    )
+    if not session.config.option.in_order:
+        batches = queue_order(batches, recorded)
+    return [[item for file in batch for item in tests[file]] for batch in batches]
 
 
 def _most_files_at_once(session: pytest.Session) -> int:
@@ -120,7 +132,7 @@ class _Run:
         # Workers share this folder, so it must exist before they do.
         self._config._tmp_path_factory.getbasetemp()
         try:
-            workers.run(_by_file(session), at_most, self._finished, in_order=option.in_order)
+            workers.run(_by_process(session), at_most, self._finished, in_order=option.in_order)
             if len(self._suspects) <= FLAKY_MAX:
                 for item in list(self._suspects):
                     self._repeat(item)

@@ -14,11 +14,16 @@ from orchestra_agent.runtime.spawner import syscalls
 from scripts.testing.probes import HITS_FILE, HITS_OF_TESTS, variable_for
 
 
+def is_on(root: Path) -> bool:
+    """Returns whether the checkout has probes."""
+    return (root / HITS_FILE).exists()
+
+
 def begin(root: Path, test_file: str) -> None:
     """Makes this process and its future children record for one file of tests, if the checkout has probes."""
-    shared = root / HITS_FILE
-    if not shared.exists():
+    if not is_on(root):
         return
+    shared = root / HITS_FILE
     own = root / HITS_OF_TESTS / quote(test_file, safe="")
     with own.open("a+b") as file:
         file.truncate(shared.stat().st_size)

@@ -1,4 +1,4 @@
-"""Runs each file of tests in a process of its own, several at a time, and brings their reports back.
+"""Runs each batch of test files in a process of its own, several at a time, and brings their reports back.
 
 The processes are forks of the one that collected the tests, so they start in milliseconds. pytest-xdist cannot
 do this job: its workers outlive a file, and their threads (grpcio has some) would stay in its namespaces.
@@ -82,7 +82,7 @@ def _work(items: list[pytest.Item], pipe: Connection, namespaces: bool) -> None:
 
 
 class _Worker:
-    """The parent's end of a process that runs tests of one file."""
+    """The parent's end of a process that runs the tests of one batch."""
 
     def __init__(self, items: list[pytest.Item], turn: Turn) -> None:
         self.unfinished, self.turn = deque(items), turn

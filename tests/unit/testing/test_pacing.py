@@ -1,9 +1,8 @@
-"""When the runner starts another file of tests, and which."""
+"""When the runner starts another file of tests."""
 
 import pytest
 
-from scripts.testing.costs import Cost
-from tests.runner.pacing import Turn, next_turn, queue_order
+from tests.runner.pacing import Turn, next_turn
 
 REGULAR, FILLER = Turn.REGULAR, Turn.FILLER
 
@@ -21,16 +20,3 @@ def test_further_files_start_only_in_idle_time(idle_cores, turn):
 @pytest.mark.parametrize("running", [[REGULAR], [REGULAR] * 3 + [FILLER] * 7])
 def test_the_limit_holds_on_an_idle_machine(running):
     assert next_turn(running, cores=2, at_most=len(running), idle_cores=2.0) is None
-
-
-def test_the_queue_has_the_slowest_files_of_each_tier_at_its_ends():
-    seconds = {"unit/quick": 1, "unit/slow": 50, "integration/quick": 2, "integration/slow": 90}
-    recorded = {f"tests/{name}": Cost(1.0, elapsed) for name, elapsed in seconds.items()}
-    order = queue_order([*recorded, "tests/integration/new"], recorded)
-    assert [file.removeprefix("tests/") for file in order] == [
-        "integration/slow",
-        "integration/new",
-        "integration/quick",
-        "unit/quick",
-        "unit/slow",
-    ]
