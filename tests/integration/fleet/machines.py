@@ -23,6 +23,7 @@ from orchestra_agent.kernel import netns
 from orchestra_agent.runtime.spawner import cgroupfs
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
+from tests.runner import cpu_time
 
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
 _NAMESPACES = ("--mount", "--pid", "--uts", "--ipc", "--cgroup")
@@ -136,7 +137,9 @@ class _Machine:
         # The cable first: a machine that loses power closes no connection.
         with netns.entered(self._switch):
             _ip(f"link delete {self._folder.name}")
-        with suppress(ProcessLookupError):
+        # A machine that has shut itself down has no process left.
+        with suppress(ProcessLookupError, FileNotFoundError):
+            cpu_time.count_doomed(Path(f"/proc/{self._pid}/root/proc"))
             pidfd_send_signal(init, SIGKILL)
         os.close(init)
 
