@@ -43,7 +43,7 @@ def left_by(pid: int) -> list[Path]:
     "scenario",
     [
         "leader-killed",
-        "leader-partitioned",
+        pytest.param("leader-partitioned", marks=pytest.mark.exhaustive),
         pytest.param("machine-rebooted", marks=pytest.mark.exhaustive),
     ],
 )

@@ -37,6 +37,7 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
     assert set(re.findall(r"GRPC_GENERATED_VERSION = '([\d.]+)'", services)) == {allowed["grpcio"]}
 
 
+@pytest.mark.exhaustive
 def test_the_oldest_packages_do(tmp_path: Path) -> None:
     # pip reads 0 as "do not compile". Unlike the flag, the variable also reaches the environment of the build.
     environment = {**os.environ, "PIP_COMPILE": "0"}

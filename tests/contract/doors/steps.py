@@ -1,7 +1,8 @@
 """The steps that several files of the contract take, on objects of any kind."""
 
+import itertools
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import pytest
 
@@ -11,9 +12,26 @@ from tests.contract.doors.door import Door
 from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.
-EVERY_KIND = pytest.mark.parametrize(
-    "kind", [kind for kind in KINDS if kind not in (IP_ADDRESS, *NAMED_BY_SPEC)], ids=lambda kind: kind.plural
+_KINDS = [kind for kind in KINDS if kind not in (IP_ADDRESS, *NAMED_BY_SPEC)]
+_REMOTE_DOORS = ("grpc", "json", "protobuf")
+
+
+def _kinds_and_doors() -> Iterator[object]:
+    """Yields the parameters for each kind and door.
+
+    What differs between kinds is in the store, behind the other doors. So by default a kind goes through the store
+    and through one of the others, and the remaining pairs are exhaustive.
+    """
+    for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_DOORS)):
+        for door in ("store", *_REMOTE_DOORS):
+            marks = () if door in ("store", chosen) else pytest.mark.exhaustive
+            yield pytest.param(door, kind, id=f"{door}-{kind.plural}", marks=marks)
+
+
+EVERY_KIND_THROUGH_TWO_DOORS = pytest.mark.parametrize(
+    ("door", "kind"), list(_kinds_and_doors()), indirect=["door"]
 )
+EVERY_KIND = pytest.mark.parametrize("kind", _KINDS, ids=lambda kind: kind.plural)
 # For what Kubernetes' REST API leaves to its clients, or answers in another way.
 NOT_OVER_REST = pytest.mark.parametrize("door", ["store", "grpc"], indirect=True)
 

@@ -12,7 +12,16 @@ from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.memory import MemoryStore
 from tests.contract.doors.door import Door
-from tests.contract.doors.steps import EVERY_KIND, annotated, is_rest, names, own_labels, place, remove
+from tests.contract.doors.steps import (
+    EVERY_KIND,
+    EVERY_KIND_THROUGH_TWO_DOORS,
+    annotated,
+    is_rest,
+    names,
+    own_labels,
+    place,
+    remove,
+)
 from tests.unit.store.samples import deployment, pod, sample
 
 
@@ -50,7 +59,7 @@ async def test_not_found_names_the_kind_and_the_object(door: Door) -> None:
     assert (caught.value.kind, caught.value.name) == ("pods", "web")
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_generated_names(door: Door, kind: Kind) -> None:
     given = sample(kind, "")
     given.metadata.ClearField("name")
@@ -60,7 +69,7 @@ async def test_generated_names(door: Door, kind: Kind) -> None:
     assert all(name.startswith("web-") and len(name) == 9 for name in given_names)
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     first, second = annotated(created, by="first"), annotated(created, by="second")
@@ -94,7 +103,7 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
         await door.update(missing)
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_status_is_updated_separately(door: Door, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     if not kind.has_status:
@@ -144,7 +153,7 @@ def _change_status(kind: Kind, obj) -> None:
         status.phase = "Tested"
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 @pytest.mark.parametrize("patch_type", ["merge", "json", "strategic"])
 async def test_patch(door: Door, store: MemoryStore, kind: Kind, patch_type: str) -> None:
     await door.create(sample(kind, "web", tier="front"))
@@ -190,7 +199,7 @@ async def test_patches_change_the_spec(door: Door) -> None:
     assert (await door.get(DEPLOYMENT, "default", "web")).spec.replicas == 6
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_delete(door: Door, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     tried, _ = await door.delete(kind, place(kind), "web", dry_run=True)
@@ -217,7 +226,7 @@ async def test_a_foreground_deletion_waits_for_the_garbage_collector(door: Door)
     assert list(marked.metadata.finalizers) == ["foregroundDeletion"]
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_delete_collection(door: Door, kind: Kind) -> None:
     for name, tier in (("a", "front"), ("b", "back"), ("c", "front")):
         await door.create(sample(kind, name, tier=tier))
@@ -228,7 +237,7 @@ async def test_delete_collection(door: Door, kind: Kind) -> None:
     assert names(left) == (["a", "b", "c"] if kind is NAMESPACE else ["b"])
 
 
-@EVERY_KIND
+@EVERY_KIND_THROUGH_TWO_DOORS
 async def test_dry_run_writes_nothing(door: Door, store: MemoryStore, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     revision = store.revision

@@ -10,6 +10,8 @@ from tests.needs import needs_pod_network
 
 pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
+BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
+
 
 @pytest.mark.parametrize("later_system", ["linux", pytest.param(WINDOWS, marks=pytest.mark.exhaustive)])
 async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
@@ -22,10 +24,14 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
         )
         assert "nothing is installed" in await laptop.type("orchestra fleet up -f fleet.yaml", 1)
         assert_bare(machines)
+        plan = await laptop.type("orchestra fleet up pi1 pi2 --dry-run")
+        assert "make it the master pi1" in plan
+        assert "make it the agent pi2" in plan
+        assert_bare(machines)
 
         machines.require_password("pi2", "sesame")
         fleet = "echo sesame | orchestra fleet %s --sudo-password-stdin"
-        await laptop.type(fleet % "up pi@pi1 pi@pi2")
+        await laptop.type(fleet % "up pi@pi1 pi@pi2 --fix")
         assert await laptop.type("orchestra fleet run pi2 -- echo '$HOME; id'") == "pi2  $HOME; id\n"
         assert "add --yes" in await laptop.type("orchestra fleet reset", 2)
 
@@ -45,6 +51,11 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
         assert "pi2" not in await laptop.type("orchestra get pods -o custom-columns=:.spec.nodeName")
         assert "SchedulingDisabled" not in await laptop.type("orchestra get nodes")
         assert "this computer the older" in await laptop.type(fleet % "upgrade", 1)
+
+        boot_id = machines.run("pi2", BOOT_ID)
+        await laptop.type(fleet % "reboot pi2")
+        assert machines.run("pi2", BOOT_ID) != boot_id
+        assert "SchedulingDisabled" not in await laptop.type(fleet % "status")
 
         # A new disk.
         machines.run("pi2", "rm /etc/cron.d/orchestra-agent")

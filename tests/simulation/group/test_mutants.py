@@ -23,9 +23,14 @@ LIKELY_WORLDS = {
     "a_watch_loses_events_at_compaction": 2,
     "compares_with_what_is_newer": 2,
 }
+# One bug each in the election, in reads and in the log on disk. The others are exhaustive.
+BY_DEFAULT = ("votes_for_an_older_log", "reads_before_it_is_applied", "takes_a_failed_sync_for_done")
 
 
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=() if name in BY_DEFAULT else pytest.mark.exhaustive) for name in MUTANTS],
+)
 def test_a_planted_bug_is_found(name: str) -> None:
     likely = LIKELY_WORLDS.get(name)
     found = caught(name, sorted(range(1, WORLDS_MAX + 1), key=lambda seed: seed != likely))
@@ -34,3 +39,4 @@ def test_a_planted_bug_is_found(name: str) -> None:
 
 def test_there_are_bugs_enough() -> None:
     assert len(MUTANTS) >= 15
+    assert set(BY_DEFAULT) < set(MUTANTS)

@@ -24,7 +24,10 @@ def test_10_gb_in_many_files_take_neither_memory_nor_disk(tmp_path):
     assert sum(each.stat().st_blocks for each in (tmp_path / "fs").iterdir()) * 512 < 8 << 20
 
 
-@pytest.mark.parametrize(("depth", "at_once"), [(0, 1000), (19, 50)], ids=["listed", "implied"])
+@pytest.mark.parametrize(
+    ("depth", "at_once"),
+    [pytest.param(0, 1000, id="listed", marks=pytest.mark.exhaustive), pytest.param(19, 50, id="implied")],
+)
 def test_a_million_entries_are_refused_early(depth, at_once):
     batches = iter(range(1000))
     chunks = (
