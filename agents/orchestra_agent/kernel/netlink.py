@@ -204,3 +204,8 @@ def notifications(
 def kind_of(datagram: bytes) -> int:
     """Returns the type of a datagram's first message, or 0 for b""."""
     return int.from_bytes(datagram[4:6], sys.byteorder)
+
+
+def sender_of(notification: bytes) -> int:
+    """Returns the port of the netlink socket whose request has caused a notification."""
+    return int.from_bytes(notification[12:16], sys.byteorder)

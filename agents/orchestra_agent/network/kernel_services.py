@@ -74,6 +74,8 @@ class KernelServices:
         self.avoided: Collection[str] = frozenset()
         self._working = asyncio.Lock()
         self._is_committing = False
+        # The netlink ports that have changed the node's tables during the current commit.
+        self._senders: set[int] = set()
         # Whether another program has changed the node's tables.
         self._is_touched = False
         self._read_notifications: Callable[[], None] = lambda: None
@@ -185,7 +187,8 @@ class KernelServices:
             if transaction.commands:
                 with self._committing():
                     await in_thread(nftables.commit, transaction.commands)
-                    if transaction.adds_holding and self.holder is not None:
+                if transaction.adds_holding and self.holder is not None:
+                    with self._committing():
                         await self.holder.attach(rules)
         except OSError as error:
             return str(error)
@@ -224,8 +227,13 @@ class KernelServices:
 
     @contextlib.contextmanager
     def _committing(self) -> Iterator[None]:
-        """The notifications that come during the `with` block count as those of the agent's own changes."""
+        """Announces one transaction of the agent, whose notifications come during the `with` block.
+
+        The netlink port of the nft that sends it is unknown. But notifications from a second port mean that
+        another program has changed the tables too.
+        """
         self._read_notifications()
+        self._senders.clear()
         self._is_committing = True
         try:
             yield
@@ -235,7 +243,9 @@ class KernelServices:
 
     def _notified(self, notification: bytes) -> None:
         is_ours = self._layout is not None and self._layout.names.table.encode() in notification
-        is_touch = is_ours and not self._is_committing
+        if is_ours and self._is_committing:
+            self._senders.add(netlink.sender_of(notification))
+        is_touch = is_ours and (not self._is_committing or len(self._senders) > 1)
         self._is_touched |= is_touch
         # The transaction is in force some milliseconds before nft ends.
         if is_ours and self._is_committing and self.holder is not None:

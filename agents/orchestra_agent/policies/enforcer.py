@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import sys
 import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
@@ -271,7 +270,7 @@ class Enforcer:
     def _notified(self, notification: bytes) -> None:
         if not notification:
             self._is_doubted = True
-        elif self._sets is not None and int.from_bytes(notification[12:16], sys.byteorder) == self._sets.port:
+        elif self._sets is not None and netlink.sender_of(notification) == self._sets.port:
             return
         elif any(name.encode() in notification for name in self._watched()):
             self._is_touched = True

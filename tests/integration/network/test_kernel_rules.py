@@ -307,6 +307,28 @@ async def test_flushed_rules_come_back(node):
     await asyncio.wait([running])
 
 
+async def test_a_change_by_another_program_is_noticed_while_the_agents_nft_runs(node, tmp_path, monkeypatch):
+    """On a busy machine, nft may end long after its transaction has taken effect."""
+    rules = KernelServices(ServiceCatalog())
+    await rules.use(LAYOUT)
+    running = asyncio.create_task(rules.run())
+    await asyncio.sleep(0)
+    await rules.sync()
+    assert rules.is_current
+
+    real, wrapper = nftables.program(), tmp_path / "nft"
+    chain = f"chain ip {LAYOUT.names.table} arriving"
+    wrapper.write_text(f'#!/bin/sh\nrm "$0"\n{real} "$@" && {real} flush {chain}\n')
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    rules.set_ports("pod", lambda _: {WEB: Target(Rank.CLUSTER_IP, (Address("10.244.1.2", 8080),))})
+    await rules.sync()
+    assert not wrapper.exists()
+    await until(lambda: nftables.has_rules(4, LAYOUT.names.table, "arriving"))
+    running.cancel()
+    await asyncio.wait([running])
+
+
 @pytest.mark.parametrize(
     ("host", "kind", "is_covered"),
     [
