@@ -86,14 +86,18 @@ async def second_terminal(laptop: Laptop, command: str, shown: str) -> AsyncIter
         await running
 
 
-async def test_the_tutorial(tmp_path):
+@pytest.mark.parametrize(
+    "machine_count", [pytest.param(0, id="laptop"), pytest.param(3, id="whole", marks=pytest.mark.exhaustive)]
+)
+async def test_the_tutorial(tmp_path, machine_count):
     (up, *on_the_laptop), on_the_machines = map(steps, PAGE.split("\nPress Ctrl-C"))
     name, program = re.search(r"save this as `(.*?)`:\s*```python\n(.*?)```", PAGE, re.DOTALL).groups()
     assert len([up, *on_the_laptop, *on_the_machines]) == PAGE.count("\n$ ")
-    with Machines(tmp_path, 3) as machines:
+    with Machines(tmp_path, machine_count) as machines:
         laptop = laptop_for(tmp_path, machines)
         (laptop.home / name).parent.mkdir()
         (laptop.home / name).write_text(program)
         async with second_terminal(laptop, *up):
             await follow(laptop, on_the_laptop)
-        await follow(laptop, on_the_machines)
+        if machine_count:
+            await follow(laptop, on_the_machines)

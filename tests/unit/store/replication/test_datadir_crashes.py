@@ -194,7 +194,9 @@ class World:
             self.rng.choices(actions, (10, 5, 10, 15, 60))[0](directory)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize(
+    "seed", [*range(15), *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(15, 40))]
+)
 def test_synced_data_survives_a_power_failure(seed: int) -> None:
     world = World(seed)
     for _ in range(LIVES):
