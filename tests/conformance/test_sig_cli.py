@@ -182,7 +182,11 @@ async def test_logs_retrieve_and_filter(place: Place) -> None:
     # By now the last line may be older than a second too.
     assert recent in ("late\n", "")
     assert none == ""
-    assert await place.type(f"logs p --since-time={stamped.split()[0]}") == "late\n"
+    since_the_last = await place.type(f"logs p --since-time={stamped.split()[0]}")
+    # A restart of the container would put all lines into one second, so a failure shows the times and the status.
+    assert since_the_last == "late\n", await place.type("logs p --timestamps") + await place.type(
+        "describe pod p"
+    )
 
 
 async def test_diff(place: Place, tmp_path: Path) -> None:
