@@ -13,24 +13,23 @@ from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.
 _KINDS = [kind for kind in KINDS if kind not in (IP_ADDRESS, *NAMED_BY_SPEC)]
-_REMOTE_DOORS = ("grpc", "json", "protobuf")
+_REMOTE_APIS = ("grpc", "json", "protobuf")
 
 
-def _kinds_and_doors() -> Iterator[object]:
-    """Yields the parameters for each kind and door.
+def _kinds_and_apis() -> Iterator[object]:
+    """Yields the pytest parameters for each pair of a kind and an API.
 
-    What differs between kinds is in the store, behind the other doors. So by default a kind goes through the store
-    and through one of the others, and the remaining pairs are exhaustive.
+    The fixture `door` is the API under test: the object store itself, gRPC, or REST with JSON or protobuf.
+    The logic that depends on the kind is in the object store, which the three remote APIs call. So the default run
+    tests each kind against the object store and one remote API, and the other pairs are marked exhaustive.
     """
-    for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_DOORS)):
-        for door in ("store", *_REMOTE_DOORS):
-            marks = () if door in ("store", chosen) else pytest.mark.exhaustive
-            yield pytest.param(door, kind, id=f"{door}-{kind.plural}", marks=marks)
+    for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_APIS)):
+        for api in ("store", *_REMOTE_APIS):
+            marks = () if api in ("store", chosen) else pytest.mark.exhaustive
+            yield pytest.param(api, kind, id=f"{api}-{kind.plural}", marks=marks)
 
 
-EVERY_KIND_THROUGH_TWO_DOORS = pytest.mark.parametrize(
-    ("door", "kind"), list(_kinds_and_doors()), indirect=["door"]
-)
+EVERY_KIND_ON_TWO_APIS = pytest.mark.parametrize(("door", "kind"), list(_kinds_and_apis()), indirect=["door"])
 EVERY_KIND = pytest.mark.parametrize("kind", _KINDS, ids=lambda kind: kind.plural)
 # For what Kubernetes' REST API leaves to its clients, or answers in another way.
 NOT_OVER_REST = pytest.mark.parametrize("door", ["store", "grpc"], indirect=True)

@@ -15,7 +15,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.listing import CHUNK_KEYS
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import (
-    EVERY_KIND_THROUGH_TWO_DOORS,
+    EVERY_KIND_ON_TWO_APIS,
     NOT_OVER_REST,
     names,
     place,
@@ -27,7 +27,7 @@ async def _fill(door: Door, count: int) -> None:
     await asyncio.gather(*(door.create(pod(f"p{number:04}", odd=str(number % 2))) for number in range(count)))
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_list_with_and_without_selectors(door: Door, kind: Kind) -> None:
     for name, tier in (("a", "front"), ("b", "back"), ("c", "front")):
         await door.create(sample(kind, name, tier=tier))

@@ -14,7 +14,7 @@ from orchestra.store.kv.memory import MemoryStore
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import (
     EVERY_KIND,
-    EVERY_KIND_THROUGH_TWO_DOORS,
+    EVERY_KIND_ON_TWO_APIS,
     annotated,
     is_rest,
     names,
@@ -59,7 +59,7 @@ async def test_not_found_names_the_kind_and_the_object(door: Door) -> None:
     assert (caught.value.kind, caught.value.name) == ("pods", "web")
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_generated_names(door: Door, kind: Kind) -> None:
     given = sample(kind, "")
     given.metadata.ClearField("name")
@@ -69,7 +69,7 @@ async def test_generated_names(door: Door, kind: Kind) -> None:
     assert all(name.startswith("web-") and len(name) == 9 for name in given_names)
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     first, second = annotated(created, by="first"), annotated(created, by="second")
@@ -103,7 +103,7 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
         await door.update(missing)
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_status_is_updated_separately(door: Door, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     if not kind.has_status:
@@ -153,7 +153,7 @@ def _change_status(kind: Kind, obj) -> None:
         status.phase = "Tested"
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 @pytest.mark.parametrize("patch_type", ["merge", "json", "strategic"])
 async def test_patch(door: Door, store: MemoryStore, kind: Kind, patch_type: str) -> None:
     await door.create(sample(kind, "web", tier="front"))
@@ -199,7 +199,7 @@ async def test_patches_change_the_spec(door: Door) -> None:
     assert (await door.get(DEPLOYMENT, "default", "web")).spec.replicas == 6
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_delete(door: Door, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     tried, _ = await door.delete(kind, place(kind), "web", dry_run=True)
@@ -226,7 +226,7 @@ async def test_a_foreground_deletion_waits_for_the_garbage_collector(door: Door)
     assert list(marked.metadata.finalizers) == ["foregroundDeletion"]
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_delete_collection(door: Door, kind: Kind) -> None:
     for name, tier in (("a", "front"), ("b", "back"), ("c", "front")):
         await door.create(sample(kind, name, tier=tier))
@@ -237,7 +237,7 @@ async def test_delete_collection(door: Door, kind: Kind) -> None:
     assert names(left) == (["a", "b", "c"] if kind is NAMESPACE else ["b"])
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_dry_run_writes_nothing(door: Door, store: MemoryStore, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     revision = store.revision

@@ -14,7 +14,7 @@ from orchestra.objects.kinds import NAMESPACE, NODE, POD, Kind
 from orchestra.store.kv.memory import MemoryStore
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import (
-    EVERY_KIND_THROUGH_TWO_DOORS,
+    EVERY_KIND_ON_TWO_APIS,
     annotated,
     change_metadata,
     names,
@@ -58,7 +58,7 @@ async def watching(door: Door, *where: Kind | str, **options: object) -> AsyncIt
             await asyncio.wait([watcher.reading])
 
 
-@EVERY_KIND_THROUGH_TWO_DOORS
+@EVERY_KIND_ON_TWO_APIS
 async def test_a_watch_tells_the_existing_objects_and_then_changes(door: Door, kind: Kind) -> None:
     first = await door.create(sample(kind, "a", tier="front"))
     async with watching(door, kind, place(kind), labels="tier") as watcher:
