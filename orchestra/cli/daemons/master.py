@@ -3,6 +3,7 @@
 import asyncio
 
 from orchestra.base.errors import UsageError
+from orchestra.base.lazy_x509 import import_x509
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
@@ -14,6 +15,7 @@ def process(session: Session) -> int:
     """Runs a master."""
     if session.words:
         raise UsageError(f"master takes no words, got {session.words[0]!r}")
+    import_x509()
     sources = FlagSources("master", FLAGS, session.options, session.given)
     config = Configuration(sources, settings_of, RELOADABLE)
     from orchestra.aio.lifetime import run_until_stopped

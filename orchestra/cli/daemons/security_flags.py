@@ -13,7 +13,6 @@ from orchestra.security.access import key_file
 from orchestra.security.access.audit import LEVELS, AuditSettings
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
-from orchestra.security.pki.certificates import alternative_name
 
 _SECRET_CHARS_MIN = 16
 _LIMITS, _AUDIT = CallerLimits(), AuditSettings()
@@ -127,6 +126,9 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
+    # Imported here, so that `import_x509` can run first.
+    from orchestra.security.pki.certificates import alternative_name
+
     for name in options.tls_san:
         if alternative_name(name) is None:
             raise UsageError(

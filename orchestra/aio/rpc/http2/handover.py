@@ -8,6 +8,7 @@ from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
+from orchestra.base.lazy_aiohttp import defer_aiohttp_client
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
@@ -34,6 +35,7 @@ class Handover(asyncio.Protocol):
         self._timer = loop.call_later(UNARY_SECONDS_MAX, self._drop_stranger)
 
     async def _hand_over(self) -> None:
+        defer_aiohttp_client()
         try:
             module = await load(f"{__package__}.http1")
         except ImportError as error:

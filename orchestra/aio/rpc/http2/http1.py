@@ -3,8 +3,8 @@
 import asyncio
 from typing import Any, Final, cast
 
-from aiohttp import WSMsgType, web
-from aiohttp.http import HttpProcessingError
+from aiohttp import web
+from aiohttp.http import HttpProcessingError, WSMsgType
 from multidict import CIMultiDict
 
 from orchestra.aio.http2.grpc.status import Code

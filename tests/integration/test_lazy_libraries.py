@@ -1,0 +1,45 @@
+"""The parts of libraries that a master defers are not loaded early, and still work when they are used."""
+
+from tests.integration.objects.test_imports import loaded_by
+
+SERVER_ONLY = """
+from orchestra.base.lazy_aiohttp import defer_aiohttp_client
+defer_aiohttp_client()
+import orchestra.aio.rpc.http2.http1
+"""
+CLIENT_IN_THREADS = """
+from concurrent.futures import ThreadPoolExecutor
+import aiohttp
+
+names = ["ClientSession", "TraceConfig", "WSMsgType", "TCPConnector"]
+with ThreadPoolExecutor(len(names)) as threads:
+    assert [found.__name__ for found in threads.map(lambda name: getattr(aiohttp, name), names)] == names
+assert not hasattr(aiohttp, "no_such_name")
+"""
+PARSES_A_NAME = r"""
+import re
+from orchestra.base.lazy_x509 import import_x509
+
+standard_compile = re.compile
+import_x509()
+assert re.compile is standard_compile
+from cryptography import x509
+
+assert not isinstance(x509.name._RFC4514NameParser._STRING_RE, re.Pattern)
+name = x509.Name.from_rfc4514_string(r"CN=caf\C3\A9,2.5.4.10=a\,b")
+assert [each.value for each in name] == ["a,b", "caf\xe9"]
+"""
+
+
+def test_the_http_server_loads_without_aiohttps_client() -> None:
+    loaded = loaded_by(SERVER_ONLY)
+    assert "aiohttp.web" in loaded
+    assert "aiohttp.connector" not in loaded
+
+
+def test_aiohttps_client_loads_at_its_first_use() -> None:
+    assert "aiohttp.connector" in loaded_by(SERVER_ONLY + CLIENT_IN_THREADS)
+
+
+def test_the_deferred_parser_of_x509_names_works() -> None:
+    assert "cryptography.x509.name" in loaded_by(PARSES_A_NAME)
