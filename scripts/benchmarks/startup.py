@@ -32,7 +32,7 @@ from scripts.programs import ROOT
 from scripts.released_code import code_of, running_code_of
 
 COMMIT = os.environ.get("ORCHESTRA_BENCH_COMMIT", "559652d3")
-ROUNDS = int(os.environ.get("ORCHESTRA_BENCH_ROUNDS", "7"))
+ROUNDS = int(os.environ.get("ORCHESTRA_BENCH_ROUNDS", "15"))
 _ROUND_SECONDS = 300
 _POLL_SECONDS = 0.005
 # A process is idle once it uses less than a twentieth of a core for this long.

@@ -38,8 +38,11 @@ HELD_BY_SPAWNER: list[int] = []
 def spawner_program() -> list[str]:
     """The command line of this version's spawner. The last argument is a checksum of its code."""
     build = 0
-    for path in sorted(_SPAWNER.glob("*.py")):
-        build = zlib.crc32(path.read_bytes(), build)
+    # pathlib would take three times as long, in each start of an agent.
+    for name in sorted(os.listdir(_SPAWNER)):
+        if name.endswith(".py"):
+            with open(f"{_SPAWNER}/{name}", "rb", buffering=0) as file:
+                build = zlib.crc32(file.readall(), build)
     root = str(_SPAWNER.parents[2])
     return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{build:08x}"]
 
