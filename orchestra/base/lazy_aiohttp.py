@@ -1,7 +1,7 @@
 """Lets a master import aiohttp's server without aiohttp's client.
 
-The package's `__init__.py` imports the client, which loads all of the machine's CA certificates. That is a third
-of the time of a master's first HTTP/1 request, and most masters never use the client.
+The package's `__init__.py` imports the client, which loads all of the machine's CA certificates. That is
+almost half of the time of a master's first HTTP/1 request, and most masters never use the client.
 """
 
 import re
