@@ -11,8 +11,9 @@ from typing import NamedTuple
 
 COSTS_FILE = "tests/costs.txt"
 # The most CPU time that the files in COSTS_FILE may add up to. Two cores have 2,400 s in the 20 minutes of
-# `./scripts/test`. The rest is for the checks, the collection of the tests, and work that is counted for no file.
-BUDGET_CPU_SECONDS = 2000
+# `./scripts/test`. About 300 s go to the set-up, the checks, the collection of the tests, and work that is counted
+# for no file. The rest is the margin for a slower machine.
+BUDGET_CPU_SECONDS = 1850
 _FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # A file has grown if it needs this many times its recorded CPU time, and at least this many seconds more.
 _GROWN_FACTOR = 1.5

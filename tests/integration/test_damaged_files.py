@@ -11,6 +11,7 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.volumes.removal import remove_tree
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import main_of, pod, running, seen, settings
+from tests.variants import exhaustive_except
 from tests.waiting import until, until_read
 
 
@@ -48,7 +49,7 @@ def _files(data_dir: Path) -> list[Path]:
     ]
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize("damage", exhaustive_except(["garbage", "half", "directory"], DAMAGES))
 async def test_each_file_may_be_damaged(master: Master, tmp_path: Path, damage: str) -> None:
     given = settings(master, tmp_path)
     config = core.ConfigMap(data={"greeting": "hello"})

@@ -21,6 +21,7 @@ from orchestra.pb import etcd_lock_pb2_grpc as lock_grpc
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.pb import etcd_rpc_pb2_grpc as rpc
 from tests.integration.real_etcd import serving_pair
+from tests.variants import exhaustive_except
 
 # For a whole run of random requests.
 FUZZ_SECONDS = 12.0
@@ -213,7 +214,7 @@ def leases_sorted(text: object) -> object:
     return "".join(sorted(str(text).splitlines(keepends=True)))
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", exhaustive_except([1], [1, 2, 3]))
 def test_random_requests_are_answered_the_same(sides: Sides, seed: int) -> None:
     requests = Requests(random.Random(seed))
     deadline = time.monotonic() + FUZZ_SECONDS / 3

@@ -81,10 +81,9 @@ def restarts(cluster: NetnsCluster, pod: str) -> int:
 
 
 HOST = "--network=host"
-either_network = pytest.mark.parametrize("network", ["--network=auto", HOST])
 
 
-@either_network
+@pytest.mark.parametrize("network", ["--network=auto", pytest.param(HOST, marks=pytest.mark.exhaustive)])
 def test_a_node_follows_its_machines_address(cluster: NetnsCluster, network: str) -> None:
     start(cluster, "--stop-pods", network)
     old, new = cluster.network.address("a"), cluster.network.address("a") + "1"
@@ -126,7 +125,7 @@ def test_a_node_that_starts_without_an_address_waits_for_it(cluster: NetnsCluste
     )
 
 
-@either_network
+@pytest.mark.parametrize("network", ["--network=auto", HOST])
 def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCluster, network: str) -> None:
     """Clients that connect between two agents are served by the kernel, or wait for the second one's proxy."""
     start(cluster, network)

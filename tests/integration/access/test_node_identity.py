@@ -15,6 +15,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 
@@ -51,7 +52,9 @@ async def test_a_node_with_a_join_string_never_falls_back_to_plain_text(master, 
                 await dial(identity, other)
 
 
-@pytest.mark.parametrize("file", ["node.key", "node.crt", "ca.crt", "state.json"])
+@pytest.mark.parametrize(
+    "file", exhaustive_except(["node.key", "state.json"], ["node.key", "node.crt", "ca.crt", "state.json"])
+)
 async def test_a_node_with_an_emptied_file_joins_again(master, tmp_path, file):
     join = await join_string(master)
     before = await dial(identity_at(tmp_path, join), master)

@@ -20,6 +20,7 @@ from tests.integration.access.test_certificates import APPROVED, answer, grant
 from tests.integration.access.test_rights import ALL, ANY_NODE, TABLE, caller_of
 from tests.signing_requests import KEY, signing_request
 from tests.unit.store import samples
+from tests.variants import exhaustive_except
 from tests.waiting import DEADLINE_SECONDS, until
 
 WHO = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
@@ -107,7 +108,7 @@ SIMILAR_CALLERS = ("edit", "another node", "nobody")
 
 @pytest.mark.parametrize(
     "who",
-    [pytest.param(who, marks=pytest.mark.exhaustive) if who in SIMILAR_CALLERS else who for who in TABLE],
+    exhaustive_except(TABLE.keys() - SIMILAR_CALLERS, TABLE),
 )
 async def test_the_table_holds(tmp_path, who, made_routes):
     async with secure_master(tmp_path / "m1", "--caller-requests=0") as master:

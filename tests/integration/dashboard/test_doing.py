@@ -55,7 +55,7 @@ async def test_a_terminal_runs_a_shell_of_the_right_size(site):
         await expect(page.get_by_role("link", name="Own window")).to_be_focused()
 
 
-@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+@pytest.mark.parametrize("kind", ["Deployment", pytest.param("StatefulSet", marks=pytest.mark.exhaustive)])
 async def test_a_workload_is_scaled_restarted_rolled_back_and_deleted(site, kind):
     web = workload("web", kind=kind, env=[{"name": "RELEASE", "value": "good"}])
     async with site.namespace(web) as namespace, site.visit(f"object/apps/{kind}/{namespace}/web") as page:

@@ -40,7 +40,7 @@ async def shop(site):
 @pytest.mark.parametrize(
     ("theme", "size"),
     [
-        pytest.param("light", WIDE, id="light-wide"),
+        pytest.param("light", WIDE, id="light-wide", marks=pytest.mark.exhaustive),
         pytest.param("dark", NARROW, id="dark-narrow"),
         pytest.param("dark", WIDE, id="dark-wide", marks=pytest.mark.exhaustive),
         pytest.param("light", NARROW, id="light-narrow", marks=pytest.mark.exhaustive),

@@ -4,6 +4,7 @@ import asyncio
 import re
 from datetime import UTC, datetime
 
+import pytest
 from playwright.async_api import expect
 
 from scripts.browser import link_to
@@ -167,6 +168,7 @@ async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothin
             assert (await past(page, ""))["samples"]["times"][:2] == first
 
 
+@pytest.mark.exhaustive
 async def test_a_master_of_several_processes_has_the_same_answers(browser):
     async with (
         site_of(browser, 1, master_flags=[PATIENT, "--processes=3", "--history-interval=1s"]) as site,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from scripts.programs import TOOLS
 from tests.integration.fleet.wheels import wheel_of
-from tests.integration.laptops.systems import WINDOWS, playing
+from tests.integration.laptops.systems import playing
 
 ROOT = Path(__file__).parents[3]
 ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
@@ -25,10 +25,9 @@ _SHARED_CACHE = {"XDG_CACHE_HOME": str(TOOLS / "laptops")}
 class Laptop:
     """Has a checkout's examples, and knows the machines by name. Its Python plays `system`."""
 
-    def __init__(self, folder, machines, system="linux"):
+    def __init__(self, folder, machines, system="linux", *, packs_bundles=False):
         self.system = system
-        # Windows has stricter rules for files, so there the packing is part of the test.
-        self._cache = {} if system == WINDOWS else _SHARED_CACHE
+        self._cache = {} if packs_bundles else _SHARED_CACHE
         self.home = folder / "laptop"
         (self.home / "bin").mkdir(parents=True)
         (self.home / "examples").symlink_to(ROOT / "examples")

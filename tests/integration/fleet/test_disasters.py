@@ -31,11 +31,14 @@ spec:
 RUNS = "orchestra rollout status statefulset/db --timeout=5m"
 
 
-async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_path):
-    with Machines(tmp_path, 3) as machines:
+@pytest.mark.parametrize("master_count", [1, pytest.param(2, marks=pytest.mark.exhaustive)])
+async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_path, master_count):
+    with Machines(tmp_path, master_count + 1) as machines:
+        *masters, worker = machines.names
         laptop = Laptop(tmp_path, machines, MACOS)
-        hosts = "{host: pi1, roles: [master]}, {host: pi2, roles: [master]}, {host: pi3, labels: {a: b}}"
-        (laptop.home / "fleet.yaml").write_text(INVENTORY % hosts)
+        hosts = [f"{{host: {name}, roles: [master]}}" for name in masters]
+        hosts.append(f"{{host: {worker}, labels: {{a: b}}}}")
+        (laptop.home / "fleet.yaml").write_text(INVENTORY % ", ".join(hosts))
         (laptop.home / "db.yaml").write_text(DATABASE)
         (laptop.home / "shop").mkdir()
         (laptop.home / "shop/main.py").write_text("import signal\nsignal.pause()\n")
@@ -46,22 +49,25 @@ async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_pa
         # Another computer is told of one host, and keeps the settings that it finds.
         shutil.move(laptop.home / ".orchestra", laptop.home / "lost")
         said = await laptop.type("orchestra fleet up pi1")
-        assert re.search(r"also has pi2 \(.*\), pi3 \(", said)
+        assert re.search("also has " + ", ".join(rf"{name} \(.*\)" for name in machines.names[1:]), said)
         assert "restarting" not in said
         assert "nothing is changed" in await laptop.type("orchestra fleet reset --yes", 1)
         await laptop.type(f"orchestra user revoke {lost}")
         assert "Unauthorized" in await laptop.type("ORCHESTRA_CONFIG=lost/config.yaml orchestra get nodes", 1)
-        assert "restarting" not in await laptop.type(f"orchestra fleet add pi2 {machines.address('pi3')}")
+        others = " ".join([*masters[1:], machines.address(worker)])
+        assert "restarting" not in await laptop.type(f"orchestra fleet add {others}")
 
-        # All addresses change. This computer knows pi3 by its former one, and two masters swap theirs.
+        # All addresses change. This computer knows the worker by its former one, and two masters swap theirs.
         first, second = (int(machines.address(name).rpartition(".")[2]) for name in ("pi1", "pi2"))
-        for name, number in (("pi1", 200), ("pi2", first), ("pi1", second)):
-            machines.readdress(name, number)
-        said = await laptop.type(f"orchestra fleet up {machines.readdress('pi3', 203)}")
-        assert "this is pi3" in said
-        assert len((await laptop.type("orchestra fleet status")).splitlines()) == 4
+        machines.readdress("pi1", 200)
+        if master_count == 2:
+            machines.readdress("pi2", first)
+            machines.readdress("pi1", second)
+        said = await laptop.type(f"orchestra fleet up {machines.readdress(worker, 203)}")
+        assert f"this is {worker}" in said
+        assert len((await laptop.type("orchestra fleet status")).splitlines()) == 1 + len(machines.names)
         assert await laptop.type("orchestra exec db-0 -- cat /data/rows") == "row\n"
-        assert await laptop.type("orchestra get nodes -l a=b -o name") == "node/pi3\n"
+        assert await laptop.type("orchestra get nodes -l a=b -o name") == f"node/{worker}\n"
 
         await laptop.type("orchestra snapshot save home.snapshot --volumes")
         assert "have a cluster" in await laptop.type("orchestra fleet up --restore home.snapshot", 1)

@@ -11,13 +11,20 @@ from tests.needs import needs_pod_network
 pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
+WITH_PASSWORD = "echo sesame | orchestra fleet %s --sudo-password-stdin"
 
 
-@pytest.mark.parametrize("later_system", ["linux", pytest.param(WINDOWS, marks=pytest.mark.exhaustive)])
-async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
-    """Windows logs in again for every script, which is expensive. So `later_system` goes on after the launch."""
+@pytest.mark.parametrize(
+    "is_whole",
+    [pytest.param(False, id="short"), pytest.param(True, id="whole", marks=pytest.mark.exhaustive)],
+)
+async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
+    """The short variant leaves out the slowest steps, and goes on from Linux after the launch.
+
+    Windows logs in again for every script, which is expensive.
+    """
     with Machines(tmp_path, 2) as machines:
-        laptop = Laptop(tmp_path, machines, WINDOWS)
+        laptop = Laptop(tmp_path, machines, WINDOWS, packs_bundles=is_whole)
         file = laptop.home / "fleet.yaml"
         file.write_text(
             INVENTORY % "pi1, {host: pi2, name: pi1, agent: {eviction-hard: [memory.available<1Mi]}}"
@@ -30,42 +37,51 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, later_system):
         assert_bare(machines)
 
         machines.require_password("pi2", "sesame")
-        fleet = "echo sesame | orchestra fleet %s --sudo-password-stdin"
-        await laptop.type(fleet % "up pi@pi1 pi@pi2 --fix")
+        await laptop.type(WITH_PASSWORD % "up pi@pi1 pi@pi2 --fix")
         assert await laptop.type("orchestra fleet run pi2 -- echo '$HOME; id'") == "pi2  $HOME; id\n"
         assert "add --yes" in await laptop.type("orchestra fleet reset", 2)
 
-        laptop.system = later_system
-        assert "starting" not in await laptop.type(fleet % "up")
+        if not is_whole:
+            laptop.system = "linux"
+        assert "starting" not in await laptop.type(WITH_PASSWORD % "up")
         assert "has other hosts" in await laptop.type("orchestra fleet up pi9", 1)
-        assert "last master" in await laptop.type(fleet % "remove pi1", 1)
+        assert "last master" in await laptop.type(WITH_PASSWORD % "remove pi1", 1)
         assert machines.run("pi2", "grep -rlF orc1. /etc/orchestra /var/log || true") == ""
 
         file.write_text("hosts: [pi1, {host: pi2, labels: {place: garage}}]")
-        assert "pi1  restarting" not in await laptop.type(fleet % "up -f fleet.yaml --settle 0s")
+        assert "pi1  restarting" not in await laptop.type(WITH_PASSWORD % "up -f fleet.yaml --settle 0s")
         assert await laptop.type("orchestra get nodes -l place=garage -o name") == "node/pi2\n"
 
-        await laptop.type(f"orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
-        wheel = wheel_of(laptop.home, "9.1").name
-        await laptop.type(fleet % f"upgrade pi2 --drain --to {wheel} --settle 0s")
-        assert "pi2" not in await laptop.type("orchestra get pods -o custom-columns=:.spec.nodeName")
-        assert "SchedulingDisabled" not in await laptop.type("orchestra get nodes")
-        assert "this computer the older" in await laptop.type(fleet % "upgrade", 1)
+        if is_whole:
+            await upgrade_with_drain(laptop)
 
         boot_id = machines.run("pi2", BOOT_ID)
-        await laptop.type(fleet % "reboot pi2")
+        await laptop.type(WITH_PASSWORD % "reboot pi2")
         assert machines.run("pi2", BOOT_ID) != boot_id
-        assert "SchedulingDisabled" not in await laptop.type(fleet % "status")
+        assert "SchedulingDisabled" not in await laptop.type(WITH_PASSWORD % "status")
 
-        # A new disk.
-        machines.run("pi2", "rm /etc/cron.d/orchestra-agent")
-        machines.power_off("pi2")
-        machines.power_on("pi2")
-        machines.run("pi2", "rm -r /etc/orchestra /opt/orchestra /var/lib/orchestra-agent")
-        await laptop.type("orchestra wait node/pi2 --for=condition=Ready=Unknown --timeout=5m")
-        assert "pi2  ready" in await laptop.type(fleet % "up")
+        if is_whole:
+            await replace_disk(laptop, machines)
 
         machines.power_off("pi2")
         assert "add --force" in await laptop.type("orchestra fleet remove pi2", 1)
         await laptop.type("orchestra fleet remove pi2 --force")
         assert await laptop.type("orchestra get nodes -o name") == "node/pi1\n"
+
+
+async def upgrade_with_drain(laptop):
+    await laptop.type(f"orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
+    wheel = wheel_of(laptop.home, "9.1").name
+    await laptop.type(WITH_PASSWORD % f"upgrade pi2 --drain --to {wheel} --settle 0s")
+    assert "pi2" not in await laptop.type("orchestra get pods -o custom-columns=:.spec.nodeName")
+    assert "SchedulingDisabled" not in await laptop.type("orchestra get nodes")
+    assert "this computer the older" in await laptop.type(WITH_PASSWORD % "upgrade", 1)
+
+
+async def replace_disk(laptop, machines):
+    machines.run("pi2", "rm /etc/cron.d/orchestra-agent")
+    machines.power_off("pi2")
+    machines.power_on("pi2")
+    machines.run("pi2", "rm -r /etc/orchestra /opt/orchestra /var/lib/orchestra-agent")
+    await laptop.type("orchestra wait node/pi2 --for=condition=Ready=Unknown --timeout=5m")
+    assert "pi2  ready" in await laptop.type(WITH_PASSWORD % "up")

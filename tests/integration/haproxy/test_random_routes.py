@@ -9,6 +9,7 @@ import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.integration.haproxy.rig import EXACT, PATTERN, Rig, backend, host, rule
+from tests.variants import exhaustive_except
 
 NAMES = ["a.test", "b.a.test", "c.b.a.test", "d.c.b.a.test", "test", "other.org"]
 HOSTS = [*NAMES[:3], "*.test", "*.a.test", "*.b.a.test", ""]
@@ -132,7 +133,7 @@ class Maker:
         return name, f"{target}?{query}&q=later" if "q" in request.parameters else f"{target}?{query}"
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", exhaustive_except(range(2), range(6)))
 async def test_haproxy_routes_as_the_model_says(rig: Rig, seed: int) -> None:
     maker, hosts, outcomes = Maker(seed, has_conditions=seed % 3 > 0), {}, set()
     await rig.services(*SERVICES)

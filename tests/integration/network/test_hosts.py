@@ -114,7 +114,7 @@ def answers(host, port, protocol="tcp"):
     ("version", "flags"),
     [
         pytest.param(4, (), id="IPv4", marks=pytest.mark.exhaustive),
-        pytest.param(6, (), id="IPv6"),
+        pytest.param(6, (), id="IPv6", marks=pytest.mark.exhaustive),
         pytest.param(4, DUAL, id="dual stack on IPv4 nodes"),
     ],
 )

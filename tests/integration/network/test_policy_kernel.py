@@ -27,6 +27,7 @@ from tests.integration.network.policy_rig import (
 from tests.needs import needs_pod_network
 from tests.unit.objects.traffic.making import namespace, node, pod, policy
 from tests.unit.objects.traffic.test_needs import BLOCKS, LABELS, NAMESPACES, PORTS, Cluster, selector, some
+from tests.variants import exhaustive_except
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 
 pytestmark = needs_pod_network
@@ -176,7 +177,7 @@ def populate(trial, rng):
     trial.sync()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (1, 2))])
+@pytest.mark.parametrize("seed", exhaustive_except([0], range(3)))
 def test_the_kernel_decides_as_the_explaining_command_does(trial, seed):
     rng, tally = random.Random(seed), Counter()
     populate(trial, rng)

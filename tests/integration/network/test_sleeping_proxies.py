@@ -105,7 +105,7 @@ async def cycle(client: Client, name: str, address: str, cycles: int, *, by_node
 
 
 @pytest.mark.parametrize("cycles", [4, pytest.param(8, marks=pytest.mark.exhaustive)])
-@pytest.mark.parametrize("network", ["host", "auto"])
+@pytest.mark.parametrize("network", [pytest.param("host", marks=pytest.mark.exhaustive), "auto"])
 async def test_no_request_fails_while_applications_fall_asleep_and_wake(network: str, cycles: int) -> None:
     async with (
         LocalCluster(1, port=0, master_flags=[PATIENT], agent_flags=[f"--network={network}"]) as cluster,

@@ -33,8 +33,9 @@ def test_groups_hold_in_worlds_of_this_versions_own(count: int) -> None:
     assert f"{count} seeds held" in simulated("--seeds", f"{first}..{first + count - 1}")
 
 
+@pytest.mark.exhaustive
 def test_the_same_seed_is_the_same_world_whatever_the_process() -> None:
-    """Also where strings hash otherwise and memory lies elsewhere, and in another order of worlds."""
+    """Also with other hash seeds, memory addresses and order. The default run checks this for clusters."""
     told = simulated("--seeds", "301..304", "--hash", "--jobs", "1", hash_seed="1").splitlines()[:4]
     again = simulated("--seeds", "301..304", "--hash", "--jobs", "2", hash_seed="77").splitlines()[:4]
     assert len(set(told)) == 4

@@ -27,7 +27,9 @@ async def failovers(world: World) -> None:
     await world.stay_quiet(5.0)
 
 
-@pytest.mark.parametrize(("seed", "masters"), [(1, 1), (2, 3), (3, 3)])
+@pytest.mark.parametrize(
+    ("seed", "masters"), [(1, 1), (2, 3), pytest.param(3, 3, marks=pytest.mark.exhaustive)]
+)
 def test_kinds_come_and_go_during_failovers(seed: int, masters: int) -> None:
     simulate(seed, failovers, masters=masters, nodes=1)
 

@@ -97,7 +97,7 @@ async def stale_reads(world: World) -> None:
 
 
 @pytest.mark.parametrize("story", [late_leaders, deaths, stale_reads])
-@pytest.mark.parametrize("masters", [3, 5])
+@pytest.mark.parametrize("masters", [3, pytest.param(5, marks=pytest.mark.exhaustive)])
 def test_a_cluster_survives_faults_of_its_masters(story: Story, masters: int) -> None:
     simulate(1, story, masters=masters)
 

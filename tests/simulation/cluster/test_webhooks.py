@@ -64,7 +64,7 @@ def test_each_writer_has_its_name_in_kubernetes() -> None:
         ("pods", hang),
         ("pods/binding", hang),
         ("pods/status", hang),
-        ("pods/status", dead),
+        pytest.param("pods/status", dead, marks=pytest.mark.exhaustive),
         ("pods/status", deny),
     ],
 )
@@ -145,7 +145,7 @@ def test_a_refused_controller_says_so_and_backs_off() -> None:
     play(story)
 
 
-@pytest.mark.parametrize("handler", [hang, dead])
+@pytest.mark.parametrize("handler", [hang, pytest.param(dead, marks=pytest.mark.exhaustive)])
 def test_a_webhook_for_everything_delays_no_failover(handler) -> None:
     async def story(world: World) -> None:
         await world.user.create(builders.deployment("web", 8))

@@ -5,7 +5,9 @@ import pytest
 from tests.simulation.group.failover import failovers, flaps
 
 
-@pytest.mark.parametrize(("voters", "worlds"), [(3, 8), (5, 2)])
+@pytest.mark.parametrize(
+    ("voters", "worlds"), [(3, 2), pytest.param(3, 8, marks=pytest.mark.exhaustive), (5, 2)]
+)
 def test_a_dead_leader_is_replaced_at_once(voters: int, worlds: int) -> None:
     took = [seconds for seed in range(1, 1 + worlds) for seconds in failovers(seed, voters=voters)]
     assert len(took) > 4 * worlds

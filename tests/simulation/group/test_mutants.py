@@ -3,6 +3,7 @@
 import pytest
 
 from tests.simulation.group.mutants import MUTANTS, caught
+from tests.variants import exhaustive_except
 
 WORLDS_MAX = 60
 # Where the search for a bug begins, to save time. If that world does not show it, the others follow.
@@ -29,7 +30,7 @@ BY_DEFAULT = ("votes_for_an_older_log", "reads_before_it_is_applied", "takes_a_f
 
 @pytest.mark.parametrize(
     "name",
-    [pytest.param(name, marks=() if name in BY_DEFAULT else pytest.mark.exhaustive) for name in MUTANTS],
+    exhaustive_except(BY_DEFAULT, MUTANTS),
 )
 def test_a_planted_bug_is_found(name: str) -> None:
     likely = LIKELY_WORLDS.get(name)

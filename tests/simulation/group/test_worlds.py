@@ -9,7 +9,7 @@ from tests.seeds import seeds
 from tests.simulation.worlds import GROUP, play
 
 
-@pytest.mark.parametrize("seed", seeds(1, 20))
+@pytest.mark.parametrize("seed", seeds(1, 10))
 def test_a_group_holds_under_faults(seed: int) -> None:
     outcome = play(seed, GROUP)
     assert not outcome.failure, outcome.failure

@@ -297,13 +297,21 @@ def test_a_deployment_reads_as_a_deployment():
     assert list(obj.spec.template.spec.containers[0].command) == ["python3", "server.py"]
 
 
-def test_memory_is_bounded():
-    for data in (BOMB, MERGES, b"- {a: b}\n" * 200_000, b"[" * 10**6):
-        tracemalloc.start()
-        load_documents(data, "x")
-        _, peak = tracemalloc.get_traced_memory()
-        tracemalloc.stop()
-        assert peak < 96 * 2**20
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(BOMB, id="aliases"),
+        pytest.param(MERGES, id="merges"),
+        pytest.param(b"- {a: b}\n" * 200_000, id="long", marks=pytest.mark.exhaustive),
+        pytest.param(b"[" * 10**6, id="deep"),
+    ],
+)
+def test_memory_is_bounded(data):
+    tracemalloc.start()
+    load_documents(data, "x")
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak < 96 * 2**20
 
 
 def test_a_text_with_thousands_of_objects_is_read_to_its_end():

@@ -164,7 +164,7 @@ def test_a_byte_that_stands_for_a_field_cannot_repeat_without_end() -> None:
     assert ending(connection, bomb) == ("connection", CALM)
 
 
-@pytest.mark.parametrize("size", [1000, 0])
+@pytest.mark.parametrize("size", [1000, pytest.param(0, marks=pytest.mark.exhaustive)])
 def test_header_fields_that_a_shut_window_keeps_count_as_memory(size: int) -> None:
     """CVE-2026-49975, HTTP/2 bomb: as many fields as are allowed, in thousands of calls that cannot end."""
     memory = Memory(4 * MB)

@@ -20,6 +20,7 @@ from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardStat
 from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.datadir import DataDirectory
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
+from tests.variants import exhaustive_except
 
 DIRECTORY = Path("/data")
 LIVES = 12
@@ -194,9 +195,7 @@ class World:
             self.rng.choices(actions, (10, 5, 10, 15, 60))[0](directory)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(15), *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(15, 40))]
-)
+@pytest.mark.parametrize("seed", exhaustive_except(range(15), range(40)))
 def test_synced_data_survives_a_power_failure(seed: int) -> None:
     world = World(seed)
     for _ in range(LIVES):
