@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from typing import TextIO
 
 from orchestra.base.errors import UsageError
+from orchestra.base.lazy_modules import defer_standard_modules
 from orchestra.base.lazy_protobuf import defer_python_messages
 from orchestra.base.starting import pause_collections, resume_collections
 from orchestra.base.systems import IS_WINDOWS
@@ -110,6 +111,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
+    defer_standard_modules()
     defer_python_messages()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)

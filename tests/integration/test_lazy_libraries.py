@@ -1,9 +1,9 @@
-"""The parts of libraries that a master defers are not loaded early, and still work when they are used."""
+"""The parts of libraries that our programs defer are not loaded early, and still work when they are used."""
 
 from tests.integration.objects.test_imports import loaded_by
 
 SERVER_ONLY = """
-from orchestra.base.lazy_aiohttp import defer_aiohttp_client
+from orchestra.base.lazy_modules import defer_aiohttp_client
 defer_aiohttp_client()
 import orchestra.aio.rpc.http2.http1
 """
@@ -15,6 +15,25 @@ names = ["ClientSession", "TraceConfig", "WSMsgType", "TCPConnector"]
 with ThreadPoolExecutor(len(names)) as threads:
     assert [found.__name__ for found in threads.map(lambda name: getattr(aiohttp, name), names)] == names
 assert not hasattr(aiohttp, "no_such_name")
+"""
+STANDARD_MODULES = """
+from orchestra.base.lazy_modules import defer_standard_modules
+defer_standard_modules()
+import asyncio, resource, tokenize
+
+assert "open" not in vars(tokenize)
+limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+try:
+    tokenize.open
+except OSError:
+    resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+else:
+    raise AssertionError("it has loaded without a file descriptor")
+assert tokenize.detect_encoding(iter([b"# coding: cp1252"]).__next__)[0] == "cp1252"
+assert not hasattr(tokenize, "no_such_name")
+from textwrap import dedent
+assert dedent("  a") == "a"
 """
 PARSES_A_NAME = r"""
 import re
@@ -39,6 +58,10 @@ def test_the_http_server_loads_without_aiohttps_client() -> None:
 
 def test_aiohttps_client_loads_at_its_first_use() -> None:
     assert "aiohttp.connector" in loaded_by(SERVER_ONLY + CLIENT_IN_THREADS)
+
+
+def test_a_standard_module_loads_at_its_first_use_also_after_a_failure() -> None:
+    assert "tokenize" in loaded_by(STANDARD_MODULES)
 
 
 def test_the_deferred_parser_of_x509_names_works() -> None:

@@ -8,7 +8,7 @@ from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
-from orchestra.base.lazy_aiohttp import defer_aiohttp_client
+from orchestra.base.lazy_modules import defer_aiohttp_client
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")

@@ -1,0 +1,75 @@
+"""Defers modules that libraries import but that our programs rarely use, until one of their names is needed.
+
+`importlib.util.LazyLoader` cannot do this, because a plain `import` statement makes it load the module.
+"""
+
+import re
+import sys
+from _thread import RLock
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec, module_from_spec
+
+# asyncio and protobuf import these, directly or not, for tracebacks, host names and time stamps.
+_STANDARD_MODULES = ("calendar", "locale", "stringprep", "textwrap", "tokenize")
+
+
+def defer_standard_modules() -> None:
+    """Saves 2 % of an agent's start. Only a program's entry point may call this."""
+    for name in _STANDARD_MODULES:
+        if name not in sys.modules and (spec := find_spec(name)):
+            _defer(spec, {})
+
+
+def defer_aiohttp_client() -> None:
+    """Lets a master import aiohttp's server, `aiohttp.web`, without running `aiohttp/__init__.py`.
+
+    That file imports the client, which loads all of the machine's CA certificates. This would be almost half
+    of the time of a master's first HTTP/1 request, and most masters never use the client.
+    """
+    spec = None if "aiohttp" in sys.modules else find_spec("aiohttp")
+    if spec is None or spec.origin is None:
+        return
+    # This is the only name that the server's modules take from `__init__.py`.
+    with open(spec.origin, "rb") as file:
+        version = re.match(rb'__version__ = "(.+)"', file.readline())
+    if version is not None:
+        _defer(spec, {"__version__": version[1].decode()})
+
+
+def _defer(spec: ModuleSpec, known_names: dict[str, str]) -> None:
+    """Puts an empty module into `sys.modules`. Its code runs when a name that it lacks is first used."""
+    loader = spec.loader
+    if loader is None:
+        return
+    module = module_from_spec(spec)
+    is_package = spec.submodule_search_locations is not None
+    # Masters import in threads. A second thread must wait until the module's code has run to its end.
+    # The lock is from `_thread`, because short commands do not import `threading`.
+    lock = RLock()
+    has_begun = False
+
+    def find_attribute(name: str) -> object:
+        """Is the module's `__getattr__`. Source: PEP 562."""
+        nonlocal has_begun
+        submodule = f"{spec.name}.{name}"
+        if is_package and name.isidentifier() and find_spec(submodule) is not None:
+            return import_module(submodule)
+        with lock:
+            if not has_begun:
+                has_begun = True
+                try:
+                    loader.exec_module(module)
+                except BaseException:
+                    # The cause may pass, such as a lack of file descriptors, so the next use tries again.
+                    has_begun = False
+                    raise
+        if name in vars(module):
+            return vars(module)[name]
+        # The module's code may have defined a `__getattr__` of its own.
+        if vars(module)["__getattr__"] is not find_attribute:
+            return getattr(module, name)
+        raise AttributeError(f"module {spec.name!r} has no attribute {name!r}")
+
+    vars(module).update(known_names, __getattr__=find_attribute)
+    sys.modules.setdefault(spec.name, module)
