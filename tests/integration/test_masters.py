@@ -9,6 +9,8 @@ import signal
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
+import pytest
+
 from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
 from orchestra.client import Client
@@ -367,7 +369,9 @@ async def test_a_majority_is_lost_for_good_and_saved_from_the_survivor(tmp_path:
         await client.create(service("new"))
 
 
+@pytest.mark.exhaustive
 async def test_masters_on_an_etcd_cluster(tmp_path: Path) -> None:
+    """The default run has masters on etcd in access/test_on_etcd.py."""
     etcd = EtcdServer(tmp_path / "etcd")
     try:
         etcd.start()

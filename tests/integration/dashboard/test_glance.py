@@ -271,6 +271,7 @@ async def test_a_served_kind_has_a_table_and_its_first_object_a_page(site, kinds
             await expect(page.locator(".kinds")).to_be_visible()
 
 
+@pytest.mark.exhaustive
 async def test_what_is_not_seen_is_not_sent(browser):
     async with site_of(browser, 0) as site, simulated_agents(site.cluster.server, 130, site.cluster.data_dir):
         nodes = await until(lambda: site.client.list(NODE), lambda page: len(page.items) == 130)

@@ -137,6 +137,7 @@ async def test_a_user_learns_nothing_of_what_it_may_not_list(site):
                 assert sorted(await past(page, query)) == ["begins", "now"]
 
 
+@pytest.mark.exhaustive
 async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothing(browser):
     flags = [PATIENT, "--history-interval=1s"]
     async with site_of(browser, 1, masters=3, master_flags=flags, keep=False) as site:

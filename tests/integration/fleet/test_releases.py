@@ -15,7 +15,8 @@ from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
 from tests.needs import needs_root
 
-pytestmark = needs_root
+# The default run installs, upgrades and rolls back releases in test_fleet.py.
+pytestmark = [needs_root, pytest.mark.exhaustive]
 
 # Makes `orchestra linger` wait for a line, and then start a child as agents do.
 LINGERS = """
@@ -97,9 +98,7 @@ async def test_releases_come_and_go(machines, shell, run, bundle_of, tmp_path):
     assert not [each for each in machines.traces("pi1") if each.startswith(("/opt/orch", "/usr/local/bin/"))]
 
 
-@pytest.mark.exhaustive
 async def test_failures_lose_nothing(shell, run, bundle_of, tmp_path):
-    """The default run has a release that does not start, in test_fleet.py."""
     run("mkdir /opt/orchestra; echo mine >/opt/orchestra/notes; echo mine >/usr/local/bin/orchestra")
     good, bad = await bundle_of("1.0"), await bundle_of("2.0", "raise RuntimeError('planted')")
     with pytest.raises(OrchestraError, match=f"cannot install release {bad.release}: RuntimeError: planted"):

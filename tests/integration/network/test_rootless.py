@@ -358,6 +358,7 @@ def test_pods_outlive_agents_and_the_processes_of_their_network(laptop: Laptop, 
     assert before == {name: after[name]["containerStatuses"][0]["containerID"] for name in before}
 
 
+@pytest.mark.exhaustive
 def test_layers_of_one_id_get_their_owners_and_a_reset_removes_all(
     tmp_path: Path, hub: images.Registry
 ) -> None:

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable, Iterable
 
+import pytest
+
 from orchestra.control.controllers.plans.replicas import FINISHED_MAX
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import EVENT, POD
@@ -75,6 +77,7 @@ def test_pods_refused_by_all_nodes_are_retried_with_back_off() -> None:
     play(story)
 
 
+@pytest.mark.exhaustive
 def test_a_new_leader_keeps_the_back_off() -> None:
     async def story(world: World) -> None:
         _refuse(world, world.nodes)
