@@ -19,7 +19,6 @@ from orchestra_agent.node.damaged_files import move_damaged_files
 from orchestra_agent.node.local_store import boot_id
 from orchestra_agent.parts import Parts
 from orchestra_agent.pods.messages import exit_event
-from orchestra_agent.recovery import recover_pods
 from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.local import LocalRuntime
@@ -78,7 +77,11 @@ class Agent:
                 await parts.proxy.sync()
             await parts.allocatable.enforce(runtime)
             async with parts.supervisor:
-                await recover_pods(recovered, parts.context, parts.registry)
+                if recovered.checkpoints or recovered.sandboxes:
+                    # This imports the pods' state machine, which a new node does not need yet.
+                    from orchestra_agent.recovery import recover_pods
+
+                    await recover_pods(recovered, parts.context, parts.registry)
                 await parts.orders.fail_stranded()
                 network.start(parts.supervisor, parts.session.synced)
                 for message in (*mended, *stored.damaged):

@@ -10,7 +10,7 @@ from orchestra.objects.pods.static_pods import is_static, mirrored
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.bridging import Bridge
-from orchestra_agent.life import checkpoint, events
+from orchestra_agent.life import events
 from orchestra_agent.life.unknown_exits import SPAWNER_LOST, UnknownExit
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pods.context import WorkerContext
@@ -66,6 +66,8 @@ class OrderHandler:
         self._lost = lost
         for uid, pod in self._stored.items():
             if pod.status.phase not in FINISHED:
+                from orchestra_agent.life import checkpoint
+
                 self._network.pods.pool.reserve(uid, checkpoint.addresses_in(pod.status))
 
     def stored(self, uid: str) -> core.Pod | None:
@@ -102,6 +104,9 @@ class OrderHandler:
 
     def _start(self, pod: core.Pod) -> None:
         """Starts a pod. The stored status is used if there is one: it is newer than the master's."""
+        # This imports the pods' state machine, which a node without pods does not need.
+        from orchestra_agent.life import checkpoint
+
         known = self._stored.pop(pod.metadata.uid, None)
         before = pod
         if known is not None and known is not pod:

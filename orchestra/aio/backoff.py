@@ -2,6 +2,9 @@
 
 import random
 
+# Shared, because seeding a generator takes much longer than all the rest of making a Backoff.
+_DEFAULT_RNG = random.Random()
+
 
 class Backoff:
     """Waits that double from `initial_ms` to `limit_ms`, each shortened by up to half at random."""
@@ -14,7 +17,7 @@ class Backoff:
         self._initial_ms = initial_ms
         self._limit_ms = limit_ms
         self._next_ms = float(initial_ms)
-        self._rng = rng or random.Random()
+        self._rng = rng or _DEFAULT_RNG
 
     def next_ms(self) -> int:
         """The next wait."""

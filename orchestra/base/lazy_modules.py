@@ -10,12 +10,12 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, module_from_spec
 
-# asyncio and protobuf import these, directly or not, for tracebacks, host names and time stamps.
-_STANDARD_MODULES = ("calendar", "locale", "stringprep", "textwrap", "tokenize")
+# An agent's modules import these, mostly through asyncio and protobuf, but use them late or never.
+_STANDARD_MODULES = ("calendar", "hashlib", "locale", "shlex", "stringprep", "textwrap", "tokenize")
 
 
 def defer_standard_modules() -> None:
-    """Saves 2 % of an agent's start. Only a program's entry point may call this."""
+    """Saves 3 % of an agent's start. Only a program's entry point may call this."""
     for name in _STANDARD_MODULES:
         if name not in sys.modules and (spec := find_spec(name)):
             _defer(spec, {})

@@ -17,9 +17,9 @@ from orchestra.pb import core
 from orchestra_agent.life import events
 from orchestra_agent.life.states import Stage
 from orchestra_agent.pods.messages import Message
-from orchestra_agent.pods.packed import PackedPod
 
 if TYPE_CHECKING:
+    from orchestra_agent.pods.packed import PackedPod
     from orchestra_agent.pods.worker import PodWorker
 
 # Beyond the pods' grace: time for a busy node to kill processes and delete files.
@@ -68,6 +68,8 @@ class PodRegistry:
             if worker.state.deleted or is_static(worker.pod):
                 del self._ended[uid]
             elif worker.is_idle:
+                from orchestra_agent.pods.packed import PackedPod
+
                 self._packed[uid] = PackedPod(worker)
                 del self._ended[uid], self._workers[uid]
                 worker.mailbox.close()

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 from orchestra.pb import core
 from orchestra_agent.life.environment import HostPort
-from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.pods.context import WorkerContext
 
 if TYPE_CHECKING:
+    from orchestra_agent.life.machine import PodMachine
     from orchestra_agent.pods.worker import PodWorker
 
 
 def new_worker(
     pod: core.Pod,
     context: WorkerContext,
-    machine: PodMachine | None,
+    machine: "PodMachine | None",
     ports: dict[str, list[HostPort]] | None = None,
 ) -> "PodWorker":
     """Returns a worker that is not started yet. See PodWorker for the arguments."""
