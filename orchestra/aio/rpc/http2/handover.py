@@ -35,10 +35,10 @@ class Handover(asyncio.Protocol):
         self._timer = loop.call_later(UNARY_SECONDS_MAX, self._drop_stranger)
 
     async def _hand_over(self) -> None:
-        defer_aiohttp_client()
         try:
+            defer_aiohttp_client()
             module = await load(f"{__package__}.http1")
-        except ImportError as error:
+        except (ImportError, OSError) as error:
             log.error("cannot serve HTTP/1", error)
             self._transport.abort()
             return
