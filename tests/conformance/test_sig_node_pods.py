@@ -149,16 +149,15 @@ async def test_pod_generation_graceful_delete(place: Place) -> None:
 
 
 # On a busy machine a write can take a quarter of a second.
-@pytest.mark.parametrize("generation", [50, pytest.param(500, marks=pytest.mark.exhaustive)])
-async def test_pod_generation_500_updates(place: Place, generation: int) -> None:
+async def test_pod_generation_500_updates(place: Place) -> None:
     """pod generation: 500 updates"""
     await place.create(pod("p"))
     await place.until(POD, "p", is_running)
-    for number in range(generation - 1):
+    for number in range(499):
         image = {"spec": {"containers": [{"name": "c", "image": f"image-{number}"}]}}
         await place.patch(POD, "p", image)
-    found = await place.until(POD, "p", lambda p: p.status.observedGeneration == generation)
-    assert found.metadata.generation == generation
+    found = await place.until(POD, "p", lambda p: p.status.observedGeneration == 500)
+    assert found.metadata.generation == 500
 
 
 async def test_pod_generation_starts_at_1(place: Place) -> None:

@@ -23,7 +23,10 @@ _SHARED_CACHE = {"XDG_CACHE_HOME": str(TOOLS / "laptops")}
 
 
 class Laptop:
-    """Has a checkout's examples, and knows the machines by name. Its Python plays `system`."""
+    """Has a checkout's examples, and knows the machines by name. Its Python plays `system`.
+
+    With `packs_bundles` it starts with an empty cache, so that packing is tested under that system's file rules.
+    """
 
     def __init__(self, folder, machines, system="linux", *, packs_bundles=False):
         self.system = system
