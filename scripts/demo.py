@@ -301,11 +301,15 @@ async def tour() -> bool:
                 start = time.monotonic()
                 title = (step.__doc__ or step.__name__).strip()
                 try:
-                    output, mark = await step(walk), "ok"
+                    output = await step(walk)
+                    mark = "ok"
                 except (Failed, TimeoutError, OSError, ValueError) as failure:
-                    output, mark, ok = f"{type(failure).__name__}: {failure}", "FAILED", False
+                    output = f"{type(failure).__name__}: {failure}"
+                    mark = "FAILED"
+                    ok = False
                 print(f"{time.monotonic() - start:6.1f}s  {mark:6}  {title}\n{'':17}{output}", flush=True)
-            pids, data_dir = cluster.pids(), cluster.data_dir
+            pids = cluster.pids()
+            data_dir = cluster.data_dir
         left = [f"{pid} ({words})" for pid in pids if (words := command_of(pid))]
     if left or data_dir.exists():
         ok = False

@@ -212,7 +212,8 @@ def _go_program(name: str) -> None:
 
 def _conformance_suite() -> None:
     """Builds Kubernetes' own suite, the program that runs it, and the programs of its images."""
-    module, folder = ROOT / "scripts/official/suite", TOOLS / "conformance-suite"
+    module = ROOT / "scripts/official/suite"
+    folder = TOOLS / "conformance-suite"
     version = PINNED["kubectl"].partition("==")[2]
     flags = (
         f"-gcflags=all={_UNOPTIMIZED}",
@@ -255,7 +256,8 @@ def _gateway_api() -> None:
 
 def _gateway_suite() -> None:
     """Builds the Gateway API's own suite, and the echo server of its images."""
-    folder, flags = TOOLS / "gateway-suite", (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+    folder = TOOLS / "gateway-suite"
+    flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
 
     def build() -> None:
         _provide("go")
@@ -268,7 +270,8 @@ def _gateway_suite() -> None:
 
 def _cert_manager() -> None:
     """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
-    module, folder = JUDGES / "cert_manager", TOOLS / "cert-manager"
+    module = JUDGES / "cert_manager"
+    folder = TOOLS / "cert-manager"
 
     def build() -> None:
         _provide("go")
@@ -276,7 +279,8 @@ def _cert_manager() -> None:
         shutil.rmtree(folder, ignore_errors=True)
         _go(module, "build", f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/", "tool")
         where = ("go", "list", "-m", "-f", "{{.Dir}}", "github.com/cert-manager/cert-manager")
-        source, chart = Path(_run(*where, cwd=module).strip(), "deploy"), folder / "chart"
+        source = Path(_run(*where, cwd=module).strip(), "deploy")
+        chart = folder / "chart"
         _run("cp", "-R", "--no-preserve=mode", source / "charts/cert-manager", chart)
         (chart / "Chart.template.yaml").rename(chart / "Chart.yaml")
         for definition in source.glob("crds/*.yaml"):
@@ -287,7 +291,8 @@ def _cert_manager() -> None:
 
 def _kopf() -> None:
     """Unpacks kopf into a folder, of which a test makes an image."""
-    source, folder = JUDGES / "kopf" / "requirements.txt", TOOLS / "kopf"
+    source = JUDGES / "kopf" / "requirements.txt"
+    folder = TOOLS / "kopf"
 
     def install() -> None:
         _run(ROOT / "scripts/setup")
@@ -299,7 +304,8 @@ def _kopf() -> None:
 
 def _ansible() -> None:
     """Installs Ansible's core into a folder, and takes `kubernetes.core` from Ansible's bundle of collections."""
-    sources, folder = JUDGES / "ansible", TOOLS / "ansible"
+    sources = JUDGES / "ansible"
+    folder = TOOLS / "ansible"
     pip = (ROOT / ".venv/bin/python", "-m", "pip")
 
     def install() -> None:
@@ -319,7 +325,8 @@ def _ansible() -> None:
 
 def _from_npm(name: str, package: Path) -> None:
     """Installs what the lock file in the folder `package` names."""
-    sources, folder = list(package.glob("package*.json")), TOOLS / name
+    sources = list(package.glob("package*.json"))
+    folder = TOOLS / name
 
     def install() -> None:
         if not shutil.which("npm"):
@@ -337,7 +344,8 @@ def _from_npm(name: str, package: Path) -> None:
 
 def _debian_root() -> None:
     """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
-    source, root = JUDGES / "debian-packages.txt", TOOLS / "debian-root"
+    source = JUDGES / "debian-packages.txt"
+    root = TOOLS / "debian-root"
     wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
 
     def unpack() -> None:

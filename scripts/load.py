@@ -80,7 +80,8 @@ class Caller:
         Raises: OSError, TimeoutError, ValueError when the answer is incomplete or has another status.
         """
         head = f"{path} HTTP/1.{int(self._keep_alive)}\r\nHost: {self.server}\r\n"
-        request, stays_open = f"GET {head}\r\n", False
+        request = f"GET {head}\r\n"
+        stays_open = False
         if form is not None:
             request = f"POST {head}Content-Length: {len(urlencode(form))}\r\n\r\n{urlencode(form)}"
         try:

@@ -26,7 +26,9 @@ _BROKEN = "echo 'starting worker 2.0'; echo 'error: QUEUE_URL is not set'; exit 
 
 class _Scene:
     def __init__(self, cluster: LocalCluster, client: Client, browser: Browser, token: str) -> None:
-        self._cluster, self._client, self._browser = cluster, client, browser
+        self._cluster = cluster
+        self._client = client
+        self._browser = browser
         self._flags = f"--server={cluster.server}", f"--token={token}", "--namespace=shop"
 
     async def type(self, line: str) -> None:

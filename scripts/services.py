@@ -9,13 +9,15 @@ from orchestra.client import Client
 from orchestra.pb import core, discovery
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL
 
-PORT, TARGET_PORT = 80, 8080
+PORT = 80
+TARGET_PORT = 8080
 
 
 def service(name: str, *, app: str = "", type: str = "ClusterIP") -> core.Service:
     """A Service from PORT to TARGET_PORT. Without an app it has no selector."""
     made = core.Service()
-    made.metadata.name, made.metadata.namespace = name, "default"
+    made.metadata.name = name
+    made.metadata.namespace = "default"
     made.spec.type = type
     made.spec.ports.add(port=PORT).targetPort.intVal = TARGET_PORT
     if app:
@@ -26,7 +28,8 @@ def service(name: str, *, app: str = "", type: str = "ClusterIP") -> core.Servic
 def endpoint_slice(name: str, addresses: Iterable[str], port: int = TARGET_PORT) -> discovery.EndpointSlice:
     """The endpoints of a Service without a selector."""
     made = discovery.EndpointSlice(addressType="IPv4")
-    made.metadata.name, made.metadata.namespace = name, "default"
+    made.metadata.name = name
+    made.metadata.namespace = "default"
     made.metadata.labels[SERVICE_NAME_LABEL] = name
     made.ports.add(port=port)
     for address in addresses:

@@ -53,7 +53,8 @@ class Agent:
         if linger_s is None:
             linger_s = _LINGER_SECONDS if settings.stop_pods_on_exit else -1.0
         runtime = await LocalRuntime.open(settings.data_dir, settings.runtime, linger_s)
-        stop_containers, network = False, None
+        stop_containers = False
+        network = None
         try:
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(parts.store.load, boot_id())
@@ -158,7 +159,8 @@ class Agent:
             # Only a registration carries labels.
             parts.session.replace_stream()
         parts.settings = parts.context.settings = parts.status.settings = settings
-        parts.images.registries, parts.images.eviction = settings.registries, settings.eviction
+        parts.images.registries = settings.registries
+        parts.images.eviction = settings.eviction
 
     def _close(self) -> None:
         """Starts no more pods, and reports no pod that stops only because the agent does."""

@@ -37,7 +37,8 @@ class Bridge:
     """Stands between the master's EndpointSlices and the catalog, and knows which pods wait or run on."""
 
     def __init__(self, services: ServiceCatalog, volumes: VolumeCatalog) -> None:
-        self._services, self._volumes = services, volumes
+        self._services = services
+        self._volumes = volumes
         # The loop's time at the restore.
         self._began = -math.inf
         self._has_begun = asyncio.Event()
@@ -84,7 +85,8 @@ class Bridge:
             self._services.remove_slice(*key)
 
     def _release(self, service: Key) -> None:
-        new, old = self._withheld.pop(service), set(map(_key, self._services.slices(service)))
+        new = self._withheld.pop(service)
+        old = set(map(_key, self._services.slices(service)))
         for found in new.values():
             self._services.set_slice(found)
         for key in old - new.keys():
@@ -92,7 +94,8 @@ class Bridge:
 
     def lingers(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
         """Decides whether a pod that the master does not list, and that has these addresses, runs on."""
-        uid, spec = pod.metadata.uid, pod.spec
+        uid = pod.metadata.uid
+        spec = pod.spec
         has_ports = spec.hostNetwork or any(port.hostPort for port in lasting_ports(spec))
         # A pod that must not run twice is safe only with data on this node: its twin can start nowhere else.
         is_tied = bool(self._volumes.used_by(uid) & self._volumes.held.keys())

@@ -88,7 +88,8 @@ async def move_pods(
     if not session.connected or not any(map(_is_movable, registry)):
         return False
     loop = asyncio.get_running_loop()
-    ends, sessions = loop.time() + seconds, session.registration.sessions
+    ends = loop.time() + seconds
+    sessions = session.registration.sessions
     session.outbox.announce_shutdown(seconds, critical_seconds)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
     if await registry.wait_until_gone(_is_movable, min(_MOVE_STARTS_S, seconds)):

@@ -251,7 +251,8 @@ class OrderHandler:
             if self._initial is not None:
                 self._initial.pods.add(uid)
             return
-        worker, was_deferred = self._registry.get(uid), self._bridge.deferred.pop(uid, None) is not None
+        worker = self._registry.get(uid)
+        was_deferred = self._bridge.deferred.pop(uid, None) is not None
         if self._initial is not None:
             self._initial.new.pop(uid, None)
         if removed:

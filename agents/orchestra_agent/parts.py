@@ -91,7 +91,8 @@ class Parts:
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
         """Creates the parts that need the runtime and the node's address."""
         settings = self.settings
-        self.runtime, self.address = runtime, address
+        self.runtime = runtime
+        self.address = address
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
         node_facts = NodeFacts(

@@ -47,7 +47,9 @@ class ProxySwitch:
         record: Callable[[None, RecordEvent], None],
     ) -> None:
         """Goes on with the stored routes, once the agent has taken over the pods of the one before it."""
-        self._supervisor, self._start_pod, self._record = supervisor, start_pod, record
+        self._supervisor = supervisor
+        self._start_pod = start_pod
+        self._record = record
         if stored or any(is_proxy(worker.pod) for worker in self._registry):
             self._keeper.pieces.handle(wire.Orders.FromString(stored))
         self._started.set()
@@ -75,6 +77,7 @@ class ProxySwitch:
     def _keeper(self) -> "ProxyKeeper":
         from orchestra_agent.edge.keeper import ProxyKeeper
 
-        keeper, self._is_on = ProxyKeeper(*self._parts, self._start_pod, self._record), True
+        keeper = ProxyKeeper(*self._parts, self._start_pod, self._record)
+        self._is_on = True
         self._supervisor.start("proxy", keeper.run)
         return keeper

@@ -47,7 +47,8 @@ def _own_mounts(data_dir: Path) -> list[str]:
 
 def plan_reset(data_dir: Path) -> list[str]:
     """Describes each step of a reset to users. Empty if there is nothing to remove."""
-    files, steps = SpawnerFiles(data_dir), []
+    files = SpawnerFiles(data_dir)
+    steps = []
     if files.tag.exists() or files.tag_copy.exists():
         running = process_tags.leftovers(files.node_tag())
         if running:

@@ -26,7 +26,8 @@ class Bookmark:
         """Drops the bookmark while shared objects change, because the session may end in the middle."""
         # An older master sends no bookmarks at all.
         if self._is_first or orders.HasField("bookmark"):
-            self._value, self._is_first = b"", False
+            self._value = b""
+            self._is_first = False
 
     def end(self, orders: wire.Orders) -> None:
         """Takes the bookmark of orders that have been applied."""
@@ -83,7 +84,8 @@ class SharedOrders(Bookmark):
 
 
 def _patched(before: bytes, patch: wire.SlicePatch) -> bytes:
-    added, steps = patch.added, patch.steps[:]
+    added = patch.added
+    steps = patch.steps[:]
     parts: list[bytes] = []
     in_added = in_before = 0
     for fresh, skipped, kept in zip(steps[::3], steps[1::3], steps[2::3], strict=True):

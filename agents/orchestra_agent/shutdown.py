@@ -62,7 +62,8 @@ class AgentShutdown:
 
     async def _shut_node_down(self) -> None:
         loop = asyncio.get_running_loop()
-        began, critical_s = loop.time(), self.settings.shutdown_critical_seconds
+        began = loop.time()
+        critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
         notify.needs_time(seconds + critical_s)
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)

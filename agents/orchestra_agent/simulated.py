@@ -265,7 +265,8 @@ class SimulatedAgent:
     def _readings(self) -> Iterator[metrics.Reading]:
         for uid in self.pods.running:
             pod = core.Pod.FromString(self.pods.manifests[uid])
-            reading, loads = named_reading(pod), [self.load(pod, each.name) for each in pod.spec.containers]
+            reading = named_reading(pod)
+            loads = [self.load(pod, each.name) for each in pod.spec.containers]
             reading.cores, reading.memory_bytes = (
                 sum(it[0] for it in loads) / 1000,
                 sum(it[1] for it in loads),

@@ -32,7 +32,8 @@ class SimulatedPods:
     """What a node has been ordered to run. It keeps messages encoded, which takes a third of the memory."""
 
     def __init__(self, node: str, address: str) -> None:
-        self._node, self._address = node, address
+        self._node = node
+        self._address = address
         # The node's range of pod addresses. Until it has one, pods get the node's address.
         self.cidr = ""
         # By uid: the manifests of all pods, and the reports of those that run.
@@ -49,8 +50,10 @@ class SimulatedPods:
 
     def start(self, pod: core.Pod, now_ns: int) -> tuple[wire.PodReport, list[core.Event]]:
         """Makes a pod run and be ready. Returns its report, and the events that its start causes."""
-        metadata, seconds = pod.metadata, now_ns // NS_PER_SECOND
-        uid, model = metadata.uid, _model_of(pod)
+        metadata = pod.metadata
+        seconds = now_ns // NS_PER_SECOND
+        uid = metadata.uid
+        model = _model_of(pod)
         report = wire.PodReport(namespace=metadata.namespace, name=metadata.name, uid=uid)
         status = report.status
         status.CopyFrom(model.status)
@@ -98,9 +101,12 @@ class SimulatedPods:
     def _event(self, model: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
         event = core.Event()
         event.CopyFrom(model)
-        metadata, pod = event.metadata, event.involvedObject
+        metadata = event.metadata
+        pod = event.involvedObject
         metadata.namespace, metadata.name = about.namespace, f"{about.name}.{os.urandom(8).hex()}"
-        pod.namespace, pod.name, pod.uid = about.namespace, about.name, about.uid
+        pod.namespace = about.namespace
+        pod.name = about.name
+        pod.uid = about.uid
         event.source.host = event.reportingInstance = self._node
         event.firstTimestamp.seconds = event.lastTimestamp.seconds = seconds
         return event
@@ -141,7 +147,9 @@ def _model(spec: bytes, generation: int) -> _Model:
     pod = core.Pod(spec=core.PodSpec.FromString(spec))
     pod.metadata.generation = generation
     now_ns = NS_PER_SECOND
-    now, correlator, recorded = events.Moment(now_ns, now_ns), EventCorrelator("", SystemClock()), []
+    now = events.Moment(now_ns, now_ns)
+    correlator = EventCorrelator("", SystemClock())
+    recorded = []
     machine = PodMachine(plan_of(pod, BackoffPlan()))
     machine.begin(now)
     pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)

@@ -14,7 +14,8 @@ def listen_for_hangups() -> asyncio.Event:
 
     The SIGHUP of a closed terminal still ends the process, unless it runs under nohup.
     """
-    loop, asked = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    asked = asyncio.Event()
     ends_with_terminal = signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN and _has_terminal()
 
     def hung_up() -> None:

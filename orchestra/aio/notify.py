@@ -28,7 +28,8 @@ class _Manager:
 def attach(loop: asyncio.AbstractEventLoop) -> None:
     """Takes the manager's variables, so that no child inherits them, and feeds its watchdog from `loop`."""
     address = os.environ.pop("NOTIFY_SOCKET", "")
-    period_us, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", "")
+    period_us = os.environ.pop("WATCHDOG_USEC", "")
+    pid = os.environ.pop("WATCHDOG_PID", "")
     _Manager.address = "\0" + address[1:] if address.startswith("@") else address
     if address and period_us.isdecimal() and int(period_us) and pid in ("", str(os.getpid())):
         # The watchdog sends SIGABRT: the log then shows where each thread stood.

@@ -62,5 +62,6 @@ class Pipe:
 
     def _wake(self) -> None:
         while self._waiters:
-            if not (waiter := self._waiters.popleft()).done():
+            waiter = self._waiters.popleft()
+            if not waiter.done():
                 waiter.set_result(None)

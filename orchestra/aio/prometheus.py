@@ -20,7 +20,8 @@ log = get_logger("metrics")
 
 _CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _REQUEST_BYTES_MAX = 16 << 10
-_REQUEST_S, _ANSWER_S = 5.0, 10.0
+_REQUEST_S = 5.0
+_ANSWER_S = 10.0
 _SCRAPES_MAX = 8
 # A client causes these errors when it sends nothing, sends too much, or disconnects.
 _CLIENT_ERRORS = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
@@ -71,7 +72,8 @@ class Metrics:
 
 def add_process_metrics(metrics: Metrics) -> None:
     """Adds metrics of this process, with the names that Prometheus' client libraries use."""
-    tick, page = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
+    tick = os.sysconf("SC_CLK_TCK")
+    page = os.sysconf("SC_PAGE_SIZE")
     with open("/proc/self/stat") as stat, open("/proc/stat") as machine:
         fields = stat.read().rpartition(")")[2].split()
         booted = next(int(line.split()[1]) for line in machine if line.startswith("btime"))
@@ -116,19 +118,28 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
 
 async def _answer(head: bytes, read: Callable[[], Awaitable[Metrics]]) -> bytes:
     words = head.split(b"\r\n", 1)[0].split()
-    status, kind = "200 OK", _CONTENT_TYPE
+    status = "200 OK"
+    kind = _CONTENT_TYPE
     if len(words) != 3 or words[0] not in (b"GET", b"HEAD"):
-        status, kind, body = "405 Method Not Allowed", "text/plain", "use GET\n"
+        status = "405 Method Not Allowed"
+        kind = "text/plain"
+        body = "use GET\n"
     elif words[1].partition(b"?")[0] != b"/metrics":
-        status, kind, body = "404 Not Found", "text/plain", "metrics are at /metrics\n"
+        status = "404 Not Found"
+        kind = "text/plain"
+        body = "metrics are at /metrics\n"
     else:
         try:
             body = (await read()).text()
         except OrchestraError as error:
-            status, kind, body = "503 Service Unavailable", "text/plain", f"{error}\n"
+            status = "503 Service Unavailable"
+            kind = "text/plain"
+            body = f"{error}\n"
         except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
             log.error("cannot collect metrics", error)
-            status, kind, body = "500 Internal Server Error", "text/plain", "see the log\n"
+            status = "500 Internal Server Error"
+            kind = "text/plain"
+            body = "see the log\n"
     data = body.encode()
     lines = (
         f"HTTP/1.1 {status}",

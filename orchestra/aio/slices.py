@@ -63,12 +63,14 @@ class _Allowance:
             asyncio.get_running_loop().call_soon(self._renew)
 
     def _renew(self) -> None:
-        self._steps, self._is_renewal_due = 0, False
+        self._steps = 0
+        self._is_renewal_due = False
         self.waiting.extendleft(reversed(self.woken))
         self.woken.clear()
         self.short_turns = self.short_turns + 1 if self.waiting else 0
         for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
-            if not (waiter := self.waiting.popleft()).done():
+            waiter = self.waiting.popleft()
+            if not waiter.done():
                 waiter.set_result(None)
         if self.short_turns:
             self.renew_soon()

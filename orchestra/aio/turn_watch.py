@@ -68,7 +68,8 @@ class TurnWatch:
 
         Raises: UsageError if that variable is not a positive number.
         """
-        self.wall, self.processor = Durations(), Durations()
+        self.wall = Durations()
+        self.processor = Durations()
         # The part of each turn's wall time in which any thread of this process computed. It includes the wait
         # for a thread that keeps the interpreter's lock, and leaves out the wait for a busy machine.
         self.busy = Durations()
@@ -78,7 +79,8 @@ class TurnWatch:
         self._timer: asyncio.Handle | None = None
         self._is_idle = False
         # The time from which the loop has certainly not been waiting, and processor time at the last firing.
-        self._due, self._used = time.monotonic(), time.thread_time()
+        self._due = time.monotonic()
+        self._used = time.thread_time()
         # Both clocks at the start of the period that shows whether the loop is idle.
         self._period = self._due, self._used
         self._stack = ""
@@ -101,7 +103,8 @@ class TurnWatch:
             self._timer = None
 
     def _fire(self) -> None:
-        now, used = time.monotonic(), time.thread_time()
+        now = time.monotonic()
+        used = time.thread_time()
         computed = used - self._used
         waited = max(now - self._due, computed)
         self.wall.add(waited)
@@ -118,7 +121,9 @@ class TurnWatch:
         is_idle = self._has_calmed(now, used, computed)
         is_lull = computed < _LULL_WORK_SECONDS
         delay = _IDLE_SECONDS if is_idle else _LULL_SECONDS if is_lull else _BUSY_SECONDS
-        self._due, self._used, self._stack = now + delay, used, ""
+        self._due = now + delay
+        self._used = used
+        self._stack = ""
         self._timer = self._loop.call_later(delay, self._fire)
         self._is_idle = is_idle
         signal.setitimer(signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_SECONDS if is_idle else self._threshold)

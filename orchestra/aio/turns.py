@@ -62,7 +62,8 @@ async def aside(work: Callable[[], T], line: str) -> T:
     The work of one `line` runs one at a time, because disks need the other threads. Callers take turns, so a
     caller's backlog delays another caller by only one piece of work.
     """
-    key, account = (asyncio.get_running_loop(), line), ACCOUNT.get()
+    key = (asyncio.get_running_loop(), line)
+    account = ACCOUNT.get()
     async with (
         _lines.setdefault((*key, account.caller), asyncio.Lock()),
         _lines.setdefault(key, asyncio.Lock()),

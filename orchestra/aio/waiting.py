@@ -55,7 +55,8 @@ async def in_daemon_thread(call: Callable[[], T]) -> T:
             answer.set_result(cast(T, result))
 
     def run() -> None:
-        result, error = None, None
+        result = None
+        error = None
         try:
             result = call()
         except BaseException as raised:  # noqa: BLE001 - raised where it is waited for

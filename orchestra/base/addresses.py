@@ -9,7 +9,8 @@ LOOPBACK_BLOCKS = range(128, 255)
 # 127.0.0.1 is the pod itself, but this address leads to its node. No node of `orchestra up` has it.
 LOCAL_API_HOST = "127.77.255.1"
 # The default ports of a master: for its API, and for other masters.
-API_PORT, PEER_PORT = 7070, 7071
+API_PORT = 7070
+PEER_PORT = 7071
 
 
 def host_port(host: str, port: int) -> str:

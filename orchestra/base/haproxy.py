@@ -45,7 +45,8 @@ class NoHAProxy(OrchestraError):
 
     def __init__(self, why: str, remedy: str) -> None:
         super().__init__(f"{why}: {remedy}")
-        self.why, self.remedy = why, remedy
+        self.why = why
+        self.remedy = remedy
 
 
 def version_in(report: str) -> tuple[int, int] | None:
@@ -83,7 +84,8 @@ def find_haproxy() -> HAProxy:
     why = ""
     for program, folder in _programs():
         report = _report_of(program)
-        if not (unfit := why_unfit(report)) and (version := version_in(report)):
+        unfit = why_unfit(report)
+        if not unfit and (version := version_in(report)):
             return HAProxy((program,), version, folder)
         why = why or f"{program} {unfit}"
     raise NoHAProxy(why or "HAProxy is not installed", _remedy(is_installed=bool(why)))

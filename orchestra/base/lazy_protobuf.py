@@ -3,7 +3,8 @@
 import sys
 from importlib.util import LazyLoader, find_spec, module_from_spec
 
-_PACKAGE, _MODULE = "google.protobuf.internal", "python_message"
+_PACKAGE = "google.protobuf.internal"
+_MODULE = "python_message"
 
 
 def defer_python_messages() -> None:

@@ -44,7 +44,8 @@ def other_end(
 
     reads_tables: whether to fall back on /proc/net, which takes as long as the machine has sockets.
     """
-    source, destination = _end(peer), _end(own)
+    source = _end(peer)
+    destination = _end(own)
     try:
         owner = _by_diagnostics(source, destination)
     except OSError:

@@ -33,12 +33,14 @@ class Room:
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
-        self._path, self.thresholds = path, thresholds
+        self._path = path
+        self.thresholds = thresholds
 
     def _measure(self) -> list[tuple[int, int]]:
         """Returns what is available and what has to stay free, of bytes and of inodes."""
         disk = os.statvfs(self._path)
-        size, inodes = disk.f_blocks * disk.f_frsize, disk.f_files
+        size = disk.f_blocks * disk.f_frsize
+        inodes = disk.f_files
         least = self.thresholds or (share_of(size, BYTES_THRESHOLD), share_of(inodes, INODES_THRESHOLD))
         # A file system without a limit reports a capacity of 0.
         unlimited = 1 << 62, 0

@@ -8,13 +8,16 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-_USERS, _GROUPS = Path("/etc/subuid"), Path("/etc/subgid")
+_USERS = Path("/etc/subuid")
+_GROUPS = Path("/etc/subgid")
 _APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 _TUN: Final = "/dev/net/tun"
 _ID_PROGRAMS: Final = {"newuidmap": "uidmap", "newgidmap": "uidmap"}
 _NETWORK_PROGRAMS: Final = {"slirp4netns": "slirp4netns", "nft": "nftables"}
 # The first id that is none, and where useradd begins its ranges.
-_IDS_END, _FIRST, _USUAL_COUNT = (1 << 32) - 1, 100_000, 65_536
+_IDS_END = (1 << 32) - 1
+_FIRST = 100_000
+_USUAL_COUNT = 65_536
 # A map has to fit into one page.
 _RANGES_MAX: Final = 100
 # What an agent says of the pods or images for whose sake it stays with one id.
@@ -76,7 +79,8 @@ def why_no_ids() -> str:
     """Checks that this user can have a user namespace with subordinate ids."""
     if not all(own_ranges()):
         first = max((_FIRST, *(sum(each) for path in (_USERS, _GROUPS) for each in ranges_in(_read(path)))))
-        ids, name = f"{first}-{first + _USUAL_COUNT - 1}", _user_name()
+        ids = f"{first}-{first + _USUAL_COUNT - 1}"
+        name = _user_name()
         return (
             f"the user {name} has no range in {_USERS} and {_GROUPS}: "
             f"`sudo usermod --add-subuids {ids} --add-subgids {ids} {name}` adds one"

@@ -9,8 +9,13 @@ import importlib
 from collections.abc import Iterator
 from typing import Any, Final
 
-_PROCESSED_INPUT, _LINE_INPUT, _ECHO_INPUT, _TERMINAL_INPUT = 0x1, 0x2, 0x4, 0x200
-_PROCESSED_OUTPUT, _TERMINAL_OUTPUT, _NO_AUTO_RETURN = 0x1, 0x4, 0x8
+_PROCESSED_INPUT = 0x1
+_LINE_INPUT = 0x2
+_ECHO_INPUT = 0x4
+_TERMINAL_INPUT = 0x200
+_PROCESSED_OUTPUT = 0x1
+_TERMINAL_OUTPUT = 0x4
+_NO_AUTO_RETURN = 0x8
 _READ_UNITS: Final = 4096
 
 
@@ -56,7 +61,9 @@ def raw(descriptor: int) -> Iterator[None]:
 
 def read(descriptor: int) -> bytes:
     """Waits for what is typed, and returns it in UTF-8. A line that begins with Ctrl-Z ends the input."""
-    units, count, data = ctypes.create_string_buffer(2 * _READ_UNITS), ctypes.c_uint32(), b""
+    units = ctypes.create_string_buffer(2 * _READ_UNITS)
+    count = ctypes.c_uint32()
+    data = b""
     while _call("ReadConsoleW", descriptor, units, _READ_UNITS, ctypes.byref(count), None) and count.value:
         data += units.raw[: 2 * count.value]
         # The second half of a surrogate pair may come with the next read.

@@ -106,7 +106,8 @@ def value_of(flag: Flag, text: str) -> Any:
     if flag.shape in ("int", "level"):
         if not re.fullmatch(r"[+-]?[0-9]{1,99}", text):
             raise ValueError("must be a whole number")
-        number, bound = int(text), 1 << (flag.bits - 1)
+        number = int(text)
+        bound = 1 << (flag.bits - 1)
         if not -bound <= number < bound:
             raise ValueError(f"must be between {-bound} and {bound - 1}")
         return number

@@ -9,7 +9,12 @@ from orchestra.cli.command import Command
 from orchestra.cli.errors import as_typed, sentences
 from orchestra.cli.session import Session
 
-OK, FAILED, USAGE, INTERRUPTED, PIPE_CLOSED, TERMINATED = 0, 1, 2, 130, 141, 143
+OK = 0
+FAILED = 1
+USAGE = 2
+INTERRUPTED = 130
+PIPE_CLOSED = 141
+TERMINATED = 143
 _ELSEWHERE = (
     f"run it in {'WSL 2' if IS_WINDOWS else 'a virtual machine'}, or launch a cluster on Linux machines from "
     "here with `orchestra fleet up USER@HOST...`"
@@ -33,7 +38,8 @@ class Line:
     @property
     def is_short_read(self) -> bool:
         """Whether `run_blocking` can run the line: it only reads a few objects and prints them."""
-        options, is_short_read = self.session.options, self.command.is_short_read
+        options = self.session.options
+        is_short_read = self.command.is_short_read
         return (
             is_short_read is not None
             and not options.v

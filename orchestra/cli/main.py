@@ -308,7 +308,8 @@ def _find(verb: str, rest: list[str]) -> tuple[Command, list[str]]:
                 known = [sub.name.rpartition(" ")[2] for sub in command.commands]
                 raise UsageError(_unknown(word, known, f"orchestra {command.name}"))
             break
-        command, rest = found, remaining
+        command = found
+        rest = remaining
     return command, rest
 
 

@@ -140,7 +140,8 @@ class WriteCalls(KindCalls):
             named: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
         else:
             kind = kind_of_argument(manifest["kind"])
-            named, namespace = naming(kind), namespace if kind.namespaced else ""
+            named = naming(kind)
+            namespace = namespace if kind.namespaced else ""
         request = api.PatchRequest(
             **named,
             namespace=namespace,

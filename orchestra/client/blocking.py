@@ -85,7 +85,8 @@ class BlockingReader:
         from orchestra.pb import streams_v1_pb2 as streams
 
         request = streams.StreamInput()
-        request.open.namespace, request.open.pod = pod.metadata.namespace, pod.metadata.name
+        request.open.namespace = pod.metadata.namespace
+        request.open.pod = pod.metadata.name
         request.open.container = container
         request.open.exec.command.extend(command)
         answers = self._connected().stream(

@@ -278,7 +278,8 @@ class Connection:
                 self._read_trailers(await call.trailing_metadata())
                 return answer
             except CallError as error:
-                api_error, unsent = self.api_error(error), not error.sent
+                api_error = self.api_error(error)
+                unsent = not error.sent
                 if not (unsent or api_error.not_done or (not write and isinstance(api_error, Unavailable))):
                     self._read_trailers(error.trailing_metadata)
                     raise api_error from None

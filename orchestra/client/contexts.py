@@ -90,7 +90,9 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
     for line in data.decode("ascii", "replace").removesuffix("\n").split("\n"):
         if (found := re.fullmatch(_PLAIN_LINE, line)) is None:
             return None
-        depth, key, value = len(found[1]) // 2, found[2], found[3]
+        depth = len(found[1]) // 2
+        key = found[2]
+        value = found[3]
         leaves_empty = depth < len(mappings) - 1 and not mappings[-1]
         if depth >= len(mappings) or leaves_empty or key in mappings[depth] or len(key) > _KEY_MAX:
             return None

@@ -84,8 +84,10 @@ class KindCalls:
         if name is None:
             return
         group, _, version = api_version.partition("/")
-        backoff, now = Backoff(10, 500), asyncio.get_running_loop().time
-        deadline, why = now() + DEFINITION_SECONDS, ""
+        backoff = Backoff(10, 500)
+        now = asyncio.get_running_loop().time
+        deadline = now() + DEFINITION_SECONDS
+        why = ""
         while not why:
             try:
                 # The master catches up with the definitions before it answers.

@@ -19,7 +19,9 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
     if not isinstance(obj, ParsedObject):
         from orchestra.objects.codec import from_json
 
-        api_version, kind, content = obj["apiVersion"], obj["kind"], dict(obj)
+        api_version = obj["apiVersion"]
+        kind = obj["kind"]
+        content = dict(obj)
         del content["apiVersion"], content["kind"]
         violations: list[Violation]
         metadata, violations = from_json(
@@ -28,8 +30,10 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
         if violations:
             raise invalid(kind, metadata.name, violations)
     else:
-        api_version, kind = obj.custom_kind.api_version, obj.custom_kind.kind
-        metadata, content = obj.metadata, obj.content
+        api_version = obj.custom_kind.api_version
+        kind = obj.custom_kind.kind
+        metadata = obj.metadata
+        content = obj.content
     try:
         text = json.dumps(content, separators=(",", ":"), allow_nan=False)
     except (TypeError, ValueError, RecursionError) as error:

@@ -136,7 +136,8 @@ class Exchange(Stream):
             await self.send(stdin)
             await self.end()
 
-        stdout, stderr = bytearray(), bytearray()
+        stdout = bytearray()
+        stderr = bytearray()
         sending = asyncio.ensure_future(send())
         try:
             async for piece in self:

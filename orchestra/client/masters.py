@@ -109,7 +109,8 @@ class MastersCalls:
                     yield part.data
                 return
             except CallError as error:
-                api_error, unsent = self._connection.api_error(error), not error.sent
+                api_error = self._connection.api_error(error)
+                unsent = not error.sent
                 if started or not isinstance(api_error, Unavailable):
                     raise api_error from None
             finally:

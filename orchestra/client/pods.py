@@ -62,7 +62,8 @@ class PodCalls:
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.exec.command.extend(command)
-        request.exec.stdin, request.exec.tty = stdin, tty
+        request.exec.stdin = stdin
+        request.exec.tty = tty
         request.exec.size.rows, request.exec.size.columns = size
         return Exchange(self._connection, request)
 
@@ -86,7 +87,8 @@ class PodCalls:
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.attach.detach_at_end = detach_at_end
-        request.attach.stdin, request.attach.from_start = stdin, from_start
+        request.attach.stdin = stdin
+        request.attach.from_start = from_start
         request.attach.size.rows, request.attach.size.columns = size
         return Exchange(self._connection, request)
 

@@ -55,7 +55,8 @@ async def proxy_request(
     """
     if kind not in ("pods", "services"):
         raise BadRequest(f'only "pods" and "services" have a proxy, got "{kind}"')
-    parsed, http = parse_target(target), h11.Connection(h11.CLIENT)
+    parsed = parse_target(target)
+    http = h11.Connection(h11.CLIENT)
     request = _request(http, method, path, {"Host": parsed.name, **(headers or {})}, body)
     try:
         async with asyncio.timeout(timeout), AsyncExitStack() as stack:
@@ -91,7 +92,8 @@ def _request(http: h11.Connection, method: str, path: str, headers: Mapping[str,
 
 
 async def _response(http: h11.Connection, reader: asyncio.StreamReader, limit_bytes: int) -> ProxyResponse:
-    head, body = None, bytearray()
+    head = None
+    body = bytearray()
     while True:
         event = http.next_event()
         if event is h11.NEED_DATA:
@@ -134,5 +136,6 @@ async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
 def _any_certificate() -> ssl.SSLContext:
     # As in Kubernetes: no authority vouches for pods. The stream itself is authenticated up to the node.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context

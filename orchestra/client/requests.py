@@ -30,7 +30,8 @@ def sent(obj: ApiObject) -> api.Object:
     if isinstance(obj, Mapping):
         from orchestra.objects.codec import from_manifest
 
-        manifest, (obj, violations) = obj, from_manifest(dict(obj))
+        manifest = obj
+        (obj, violations) = from_manifest(dict(obj))
         if obj is None:
             raise BadRequest(f"the manifest names no known type: {', '.join(map(str, violations))}")
         if violations:

@@ -43,7 +43,8 @@ class Revision(NamedTuple):
 
 async def revisions_of(client: Lister, obj: ApiObject) -> list[Revision]:
     """The revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
-    namespace, labels = obj.metadata.namespace, str(selector_from(obj.spec.selector))
+    namespace = obj.metadata.namespace
+    labels = str(selector_from(obj.spec.selector))
     if kind_of(obj) is DEPLOYMENT:
         sets = owned_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]

@@ -40,7 +40,8 @@ class Stream:
     def _begin(self, endpoint: Endpoint, call: Any) -> None:
         endpoint.began()
         call.add_done_callback(endpoint.ended)
-        self._endpoint, self._call = endpoint, call
+        self._endpoint = endpoint
+        self._call = call
         self._loop = asyncio.get_running_loop()
 
     def close(self) -> None:
@@ -118,7 +119,8 @@ class Watch(Stream):
             failed = self._connection.api_error(error)
         else:
             if isinstance(response, api.WatchResponse):
-                self._attempts, self._connected_once = None, True
+                self._attempts = None
+                self._connected_once = True
                 self._take(response)
                 return
             failed = Unavailable("the master ended the watch")
@@ -170,9 +172,11 @@ class Watch(Stream):
         """Yields DELETED for objects that earlier attempts yielded and that are gone since."""
         for namespace, name in sorted(self._earlier - (self._initial or set())):
             gone = api.Object.FromString(self._blank)
-            unwrap(gone).metadata.namespace, unwrap(gone).metadata.name = namespace, name
+            unwrap(gone).metadata.namespace = namespace
+            unwrap(gone).metadata.name = name
             self._events.append(WatchEvent("DELETED", received(gone, self._kind), self.revision))
-        self._initial, self._earlier = None, set()
+        self._initial = None
+        self._earlier = set()
 
 
 class LogStream(Stream):

@@ -36,9 +36,12 @@ def read(path: Path, uid: str, node: str) -> core.Pod | str:
     asked = found.objects[0].obj
     pod = core.Pod(metadata=asked.metadata, spec=asked.spec)
     meta = pod.metadata
-    meta.uid, meta.generation = uid, 1
-    meta.name, meta.namespace = f"{meta.name}-{node}", meta.namespace or "default"
-    meta.annotations[HASH], meta.annotations[SOURCE] = uid, FROM_FILE
+    meta.uid = uid
+    meta.generation = 1
+    meta.name = f"{meta.name}-{node}"
+    meta.namespace = meta.namespace or "default"
+    meta.annotations[HASH] = uid
+    meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
     wrong = [each for each in validate_create(pod) if not each.lenient]

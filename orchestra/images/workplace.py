@@ -42,7 +42,8 @@ class Workplace:
             # Another build may have been first.
             if not cached.exists():
                 raise
-        if len(kept := list(cached.parent.iterdir())) > count_max:
+        kept = list(cached.parent.iterdir())
+        if len(kept) > count_max:
             # Another build may remove the same, or have it open, which keeps it in place on Windows.
             with contextlib.suppress(FileNotFoundError, PermissionError):
                 for old in sorted(kept, key=os.path.getmtime)[:-count_max]:

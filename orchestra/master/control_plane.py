@@ -215,7 +215,8 @@ class ControlPlane:
 
     async def _wait_for_ranges(self) -> None:
         """Returns once a master has stored the cluster's ranges, which each tries from its start on."""
-        cidrs, changed = self.informers.of(SERVICE_CIDR), asyncio.Event()
+        cidrs = self.informers.of(SERVICE_CIDR)
+        changed = asyncio.Event()
         cidrs.subscribe(lambda old, new: changed.set())
         while self._needs_ranges and cidrs.get("", KUBERNETES) is None:
             changed.clear()
@@ -332,7 +333,8 @@ class LeaderRunner:
     async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         log.info("leading", master=self._name)
         plane.liveness.after_planned_stop = self._ends_planned_stop()
-        self.control_plane, self._supervisor = plane, supervisor
+        self.control_plane = plane
+        self._supervisor = supervisor
         try:
             await first_of(term.over(), self._lead(plane, supervisor, term))
         except Unavailable as error:

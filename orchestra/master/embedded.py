@@ -131,7 +131,8 @@ class EmbeddedBackend:
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Serves etcd's API if that is enabled, and publishes this master's addresses."""
-        settings, etcd_address = self._settings, ""
+        settings = self._settings
+        etcd_address = ""
         # Set before this member can win an election: the leader's key has its address.
         self._member.api_address = api_address
         if settings.etcd_listen:
@@ -210,8 +211,10 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     Raises: OrchestraError when the data directory, the other masters or the settings do not allow it.
     """
     is_new = not await asyncio.to_thread(has_run, settings.data_dir)
-    responder, gate = HelloResponder(is_new=is_new), await open_gate(settings, is_new=is_new)
-    keys, links = gate.keys, None
+    responder = HelloResponder(is_new=is_new)
+    gate = await open_gate(settings, is_new=is_new)
+    keys = gate.keys
+    links = None
     if settings.peer_listen:
         from orchestra.store.replication.peers import PeerLinks
 

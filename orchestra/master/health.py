@@ -33,7 +33,8 @@ class MemberHealth:
 
     def conditions(self) -> Mapping[int, Condition]:
         """The conditions of unhealthy members, by id."""
-        own, active = self._member.condition(), self._member.active() or ()
+        own = self._member.condition()
+        active = self._member.active() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._found.items() if id_ not in active}
         return {**self._member.lagging(), **silent, **({self._own: own} if own else {})}
@@ -46,7 +47,9 @@ class MemberHealth:
                 self._record(recorder)
                 await asyncio.sleep(CHECK_SECONDS)
         finally:
-            self._found, self._checks, self._recorded = {}, {}, {}
+            self._found = {}
+            self._checks = {}
+            self._recorded = {}
 
     async def _check(self) -> None:
         member = self._member
@@ -86,7 +89,8 @@ class MemberHealth:
             self._checks[info.id] = reason, checks
             if checks < CHECKS or self._recorded.get(info.id, "") == reason:
                 continue
-            was, self._recorded[info.id] = self._recorded.get(info.id), reason
+            was = self._recorded.get(info.id)
+            self._recorded[info.id] = reason
             if condition is not None:
                 recorder.record(
                     _subject(info), "Warning", condition.reason, f"master {info.name}: {condition.problem}"
@@ -99,5 +103,6 @@ class MemberHealth:
 def _subject(info: MemberInfo) -> coordination.Lease:
     """The object of events about a master: a Lease, as Kubernetes has for each API server."""
     lease = coordination.Lease()
-    lease.metadata.name, lease.metadata.namespace = info.name or f"{info.id:016x}", "default"
+    lease.metadata.name = info.name or f"{info.id:016x}"
+    lease.metadata.namespace = "default"
     return lease

@@ -82,7 +82,8 @@ async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys
     others = {name: at for name, at in settings.initial_cluster.items() if name != settings.name}
     needed = len(settings.initial_cluster) // 2 + 1
     backoff = Backoff(*HELLO_MS)
-    logged, untrusted = False, set[str]()
+    logged = False
+    untrusted = set[str]()
     while True:
         answers = await ask_hello(list(others.values()), timeout_seconds=HELLO_SECONDS, tls=keys.dial_tls)
         known = [answer for answer in answers.values() if not isinstance(answer, ApiError)]

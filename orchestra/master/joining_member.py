@@ -111,7 +111,8 @@ async def _patiently(client: Client, call: Awaitable[T]) -> T:
 
 async def _add(client: Client, settings: MasterSettings) -> api.MembersResponse:
     """Adds this master. Waits while the cluster has another learner: it may have one at a time."""
-    backoff, logged = Backoff(*JOIN_MS), ""
+    backoff = Backoff(*JOIN_MS)
+    logged = ""
     try:
         async with asyncio.timeout(JOIN_SECONDS):
             while True:

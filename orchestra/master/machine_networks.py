@@ -16,12 +16,14 @@ from orchestra.objects.network.ranges import Network
 from orchestra.objects.validation.addresses import cidr_problem
 
 # Source: linux/route.h.
-_GATEWAY, _REJECT = 0x2, 0x200
+_GATEWAY = 0x2
+_REJECT = 0x200
 # The shortest prefix that counts as a network, by IP version. A wider route is a default route, or one of the
 # two halves of it that a VPN sets.
 _PREFIX_MIN: Final = {4: 8, 6: 16}
 _SOCKET: Final = "orchestra-range"
-_TURN_TRIES, _TURN_SECONDS = 200, 0.01
+_TURN_TRIES = 200
+_TURN_SECONDS = 0.01
 
 
 class Route(NamedTuple):
@@ -52,7 +54,8 @@ def uplink_networks() -> list[Network]:
 def _all_routes() -> list[Route]:
     found: list[tuple[Network, str, str]] = []
     for fields in [line.split() for line in table_lines("route")][1:]:
-        address, length = struct.pack("=I", int(fields[1], 16)), int(fields[7], 16).bit_count()
+        address = struct.pack("=I", int(fields[1], 16))
+        length = int(fields[7], 16).bit_count()
         found.append((IPv4Network((address, length), strict=False), fields[0], fields[3]))
     for fields in map(str.split, table_lines("ipv6_route")):
         found.append(

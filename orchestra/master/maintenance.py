@@ -36,7 +36,8 @@ def start_maintenance(
         return len(live), [address for address in backend.addresses() if address not in live]
 
     def order(node: str, reboot: Reboot) -> None:
-        if (session := plane.hub.session(node)) is not None and session.synced:
+        session = plane.hub.session(node)
+        if session is not None and session.synced:
             session.outbox.send(
                 agent.MasterMessage(reboot=agent.Reboot(id=reboot.id, boot_id=reboot.boot_id))
             )

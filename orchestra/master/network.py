@@ -116,7 +116,8 @@ class MasterNetwork:
             self._keys.name_service(_service_hosts(ranges))
 
     async def _found(self) -> ApiObject:
-        routes, own = machine_networks.routes(), machine_addresses()
+        routes = machine_networks.routes()
+        own = machine_addresses()
         if not ip_problem(host := host_of(self._settings.api_address(0)).strip("[]")):
             own.insert(0, host)
             routes.append(machine_networks.Route(ip_network(host), "the master's address"))
@@ -142,7 +143,8 @@ class MasterNetwork:
             return
         self.take(ranges)
         log.info("ranges", pods=joined(ranges.pods), services=joined(ranges.services), domain=ranges.domain)
-        own, blocks = new.metadata.uid[-12:], (*ranges.pods, *ranges.services)
+        own = new.metadata.uid[-12:]
+        blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
         # Routes through a gateway may be those of agents, to the pods of other nodes.
         if why := range_choice.overlap(
@@ -159,7 +161,8 @@ def _service_hosts(ranges: ClusterRanges) -> list[str]:
 
     A node without a pod network serves it at a loopback address that ends like the cluster IP.
     """
-    parts, (*_, high, low) = (KUBERNETES, "default", "svc", ranges.domain), ranges.api_address.packed
+    parts = (KUBERNETES, "default", "svc", ranges.domain)
+    (*_, high, low) = ranges.api_address.packed
     return [
         str(ranges.api_address),
         *(".".join(parts[: n + 1]) for n in range(len(parts))),

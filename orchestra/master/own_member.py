@@ -94,7 +94,8 @@ class OwnMember:
 
         Raises: MemberRemoved.
         """
-        election, backoff = self._member.election, Backoff(*CHECK_REMOVED_MS)
+        election = self._member.election
+        backoff = Backoff(*CHECK_REMOVED_MS)
         checks = 0
         try:
             while True:

@@ -20,7 +20,9 @@ class PlannedStop:
     """The note of an orderly stop in a master's data directory. Give `watch` to a supervisor."""
 
     def __init__(self, data_dir: Path, name: str, election: LeaderElection) -> None:
-        self._path, self._name, self._election = data_dir / _FILE, name, election
+        self._path = data_dir / _FILE
+        self._name = name
+        self._election = election
         self._is_last = self._path.exists()
         # A note that stays can only prevent a failover.
         with contextlib.suppress(OSError):
@@ -29,7 +31,8 @@ class PlannedStop:
     async def watch(self) -> None:
         """Returns once another master has led, since that one has watched the nodes."""
         while self._is_last:
-            if (leader := self._election.leader) is not None and leader.name != self._name:
+            leader = self._election.leader
+            if leader is not None and leader.name != self._name:
                 self._is_last = False
             else:
                 await self._election.changed()

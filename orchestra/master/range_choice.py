@@ -8,7 +8,8 @@ from orchestra.master.machine_networks import Route
 from orchestra.objects.network.ranges import ClusterRanges, Network, joined, pool_networks
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
-_PODS, _SERVICES = "--pod-cidr", "--service-cidr"
+_PODS = "--pod-cidr"
+_SERVICES = "--service-cidr"
 # The prefixes to which a default pod range may grow, by IP version: room for 16,384 and 65,536 nodes.
 _WIDEST = {4: 10, 6: 48}
 # A default pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.

@@ -66,7 +66,8 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
         backend = await _open_unless_stopped(live.value, stop)
         if backend is None:
             return
-        if isinstance(store := backend.store, LocalStore):
+        store = backend.store
+        if isinstance(store, LocalStore):
             collector.records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
@@ -127,7 +128,10 @@ async def serve(
     Raises: OrchestraError when the store fails.
     """
     async with assemble(backend, live, turns) as parts:
-        settings, supervisor, network, server = live.value, parts.supervisor, parts.network, parts.server
+        settings = live.value
+        supervisor = parts.supervisor
+        network = parts.network
+        server = parts.server
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
         parts.ends_planned_stop = planned_stop.ends
         parts.registry.start(supervisor)
@@ -171,7 +175,8 @@ async def assemble(
 
     `is_first` is false in a process that the master's first one has started, at `started_seconds`.
     """
-    clock, settings = SystemClock(), live.value
+    clock = SystemClock()
+    settings = live.value
     # The control plane has a supervisor of its own.
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
@@ -179,7 +184,8 @@ async def assemble(
         objects, secrets, changes = await start_access(
             backend, settings, supervisor, clock, is_first=is_first
         )
-        election, gate = backend.election, backend.gate
+        election = backend.election
+        gate = backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
         info = MasterInfo(
             name=settings.name,
@@ -220,8 +226,12 @@ async def assemble(
             ),
         )
         supervisor.start("changes", partial(changes.run, server.insight.tell))
-        parts.objects, parts.network, parts.registry = objects, network, registry
-        parts.web, parts.server, parts.secrets = web, server, secrets
+        parts.objects = objects
+        parts.network = network
+        parts.registry = registry
+        parts.web = web
+        parts.server = server
+        parts.secrets = secrets
         yield parts
 
 

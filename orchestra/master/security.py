@@ -98,7 +98,8 @@ async def start_access(
     Only a master's first process confirms the cluster's keys, and writes the audit log.
     Raises: OrchestraError.
     """
-    gate, keys = backend.gate, backend.gate.keys
+    gate = backend.gate
+    keys = backend.gate.keys
     sealed = SealedStore(backend.store, keys)
     changes = Changes(clock, lambda kind: kind is SECRET or sealed.encrypts(kind))
     plugins = (*for_the_api(), *caller_plugins(gate, sealed), changes)
@@ -111,7 +112,8 @@ async def start_access(
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, sealed),
     )
-    records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
+    records = Records(backend.store, keys, clock, backend.names)
+    policy = Policy(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(

@@ -83,7 +83,8 @@ async def load_runner(parts: MasterParts) -> "LeaderRunner":
 
 async def run_control_plane(parts: MasterParts) -> None:
     """Runs the control plane in this process, or in another one as soon as the master is to split."""
-    settings, store = parts.live.value, parts.backend.store
+    settings = parts.live.value
+    store = parts.backend.store
     count = settings.processes or (1 if settings.etcd else processes_for(this_machine()))
     if count > 1 and not isinstance(parts.server.rpc.engine, Http2Server):
         log.warning("this master stays one process with the engine grpcio: unset ORCHESTRA_RPC_ENGINE")

@@ -161,7 +161,8 @@ class VirtualIp:
     async def _keep_assigned(self, tenure: _Tenure) -> None:
         """Renews the lease and then the address, over and over. Returns when a renewal comes too late."""
         now = asyncio.get_running_loop().time
-        renewed_at, renewals = tenure.granted_at, 0
+        renewed_at = tenure.granted_at
+        renewals = 0
         while True:
             lifetime = int(renewed_at + LEASE_SECONDS - _KERNEL_DELAY_SECONDS - now())
             if lifetime < 1:
@@ -206,7 +207,8 @@ def prepare_machine(settings: MasterSettings) -> None:
 
 async def start_virtual_ips(parts: MasterParts) -> None:
     """Lets the API server listen on the addresses too, and stands for election. Raises: OrchestraError."""
-    settings, backend = parts.live.value, parts.backend
+    settings = parts.live.value
+    backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"
     for text in settings.virtual_ips:
         if text in (host_of(each).strip("[]") for each in backend.addresses()):

@@ -66,7 +66,8 @@ class WebDoors:
             self._rest.stop()
 
     async def _open_rest(self) -> "RestApi":
-        assembly, contact = await load("orchestra.api.rest.assembly"), self._backend.contact
+        assembly = await load("orchestra.api.rest.assembly")
+        contact = self._backend.contact
         if self._rest is None:
             self._rest = assembly.rest_api(
                 self._objects, self._server(), self._backend.gate, lambda: contact.problem

@@ -39,7 +39,9 @@ CUSTOM_PRIORITIES: Final = 1000, 100
 METRICS: Final = "v1beta1.metrics.k8s.io"
 # The front proxy's certificate has this name, and its requests these headers.
 FRONT_PROXY: Final = "front-proxy-client"
-USER_HEADER, UID_HEADER, GROUP_HEADER = "X-Remote-User", "X-Remote-Uid", "X-Remote-Group"
+USER_HEADER = "X-Remote-User"
+UID_HEADER = "X-Remote-Uid"
+GROUP_HEADER = "X-Remote-Group"
 EXTRA_PREFIX: Final = "X-Remote-Extra-"
 # An adapter for custom metrics lists a resource for each metric.
 RESOURCES_MAX: Final = 30_000
@@ -101,7 +103,8 @@ def why_unavailable(service: ApiObject) -> str:
 
 def priorities(name: str, services: Mapping[str, ApiObject]) -> tuple[int, int]:
     """Returns the priority of a group and of a version. `services` are the APIServices by name."""
-    if (found := services.get(name)) is not None and not is_built_in(name):
+    found = services.get(name)
+    if found is not None and not is_built_in(name):
         return found.spec.groupPriorityMinimum, found.spec.versionPriority
     return BUILT_IN.get(name) or _WITHOUT_SERVICE.get(name, CUSTOM_PRIORITIES)
 

@@ -71,7 +71,8 @@ def _pod_resources(spec: core.PodSpec) -> None:
     except ValueError:
         # Validation reports the amount.
         return
-    requests, limits = spec.resources.requests, spec.resources.limits
+    requests = spec.resources.requests
+    limits = spec.resources.limits
     for name, amount in most.items():
         if name.startswith("hugepages-") and name not in requests and name not in limits:
             limits[name].string = str(quantity_of_bytes(amount))

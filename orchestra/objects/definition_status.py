@@ -42,4 +42,6 @@ def set_condition(definition: CustomResourceDefinition, condition: Condition, no
         found = conditions.add(type=condition.type)
     if found.status != str(condition.holds):
         found.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
-    found.status, found.reason, found.message = str(condition.holds), condition.reason, condition.message
+    found.status = str(condition.holds)
+    found.reason = condition.reason
+    found.message = condition.message

@@ -72,7 +72,8 @@ class NameWindow(FieldRequirement):
     up_to: str = ""
 
     def matches(self, obj: Any) -> bool:
-        name, namespace = obj.metadata.name, obj.metadata.namespace
+        name = obj.metadata.name
+        namespace = obj.metadata.namespace
         key = f"{namespace}/{name}" if namespace else name
         return self.value in name and self.after < key and (not self.up_to or key <= self.up_to)
 
@@ -188,7 +189,8 @@ _parse_cached = lru_cache(maxsize=512)(_parse_selector)
 
 def _split(text: str) -> Iterable[str]:
     """Splits at commas that are not escaped."""
-    term, escaped = "", False
+    term = ""
+    escaped = False
     for character in text:
         if character == "," and not escaped:
             yield term
@@ -214,7 +216,8 @@ def _parse(term: str, text: str) -> FieldRequirement:
 def _unescaped(value: str, text: str) -> str:
     if "\\" not in value and "=" not in value:
         return value
-    plain, escaped = "", False
+    plain = ""
+    escaped = False
     for character in value:
         if escaped and character not in "\\,=":
             raise BadRequest(

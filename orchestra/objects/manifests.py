@@ -115,7 +115,8 @@ def load_documents(
     and of which only the metadata is checked.
     Bound: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more by aliases, 200 mistakes.
     """
-    loader, budget = _Loader(source, by_name, strict, partial, custom), Budget()
+    loader = _Loader(source, by_name, strict, partial, custom)
+    budget = Budget()
     is_whole = True
     try:
         for document in read_documents(data, budget):
@@ -226,7 +227,8 @@ class _Loader:
         decoder = _decode_custom if is_plain else decode_manifest
         obj, problems = decoder(data)
         if problems and not self._strict:
-            every, (obj, problems) = problems, decoder(item.data, strict=False)
+            every = problems
+            (obj, problems) = decoder(item.data, strict=False)
             for unknown in [one for one in every if one not in problems][: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *unknown.path)
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))

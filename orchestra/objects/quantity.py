@@ -95,11 +95,17 @@ def parse_quantity(text: str) -> Quantity:
     digits = int((whole or "") + fraction or "0")
     suffix = suffix or ""
     if suffix.endswith("i"):
-        amount, power, form = digits << (10 * _BINARY_SUFFIXES.index(suffix)), 0, BINARY
+        amount = digits << (10 * _BINARY_SUFFIXES.index(suffix))
+        power = 0
+        form = BINARY
     elif suffix in _DECIMAL_POWERS:
-        amount, power, form = digits, _DECIMAL_POWERS[suffix], DECIMAL
+        amount = digits
+        power = _DECIMAL_POWERS[suffix]
+        form = DECIMAL
     else:
-        amount, power, form = digits, int(suffix[1:]), EXPONENT
+        amount = digits
+        power = int(suffix[1:])
+        form = EXPONENT
         if power > EXPONENT_MAX:
             raise ValueError(
                 f'the quantity "{text}" is too large: its exponent may be at most {EXPONENT_MAX}'
@@ -151,15 +157,19 @@ def _format(nanos: int, form: str) -> str:
     # Binary suffixes only for whole amounts from 1024 on. Source: Kubernetes,
     # apimachinery/pkg/api/resource/quantity.go, CanonicalizeBytes.
     if form == BINARY and abs(nanos) >= 1024 * NANO and nanos % NANO == 0:
-        units, step = nanos // NANO, 0
+        units = nanos // NANO
+        step = 0
         while units % 1024 == 0 and step < len(_BINARY_SUFFIXES) - 1:
-            units, step = units // 1024, step + 1
+            units = units // 1024
+            step = step + 1
         return f"{units}{_BINARY_SUFFIXES[step]}"
     if nanos == 0:
         return "0"
-    amount, power = nanos, -9
+    amount = nanos
+    power = -9
     while amount % 1000 == 0 and (power < 18 or form == EXPONENT):
-        amount, power = amount // 1000, power + 3
+        amount = amount // 1000
+        power = power + 3
     if form == EXPONENT:
         return f"{amount}e{power}" if power else str(amount)
     return f"{amount}{_DECIMAL_SUFFIXES[power]}"

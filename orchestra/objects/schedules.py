@@ -73,7 +73,8 @@ class Schedule:
 
         It bisects: years of missed times cost about 30 searches.
         """
-        found, probe = None, after
+        found = None
+        probe = after
         while probe < until:
             time = self.next_after(probe)
             if time is None or time > until:

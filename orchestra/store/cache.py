@@ -44,7 +44,8 @@ class _Bucket(dict[_Entry, None]):
     __slots__ = ("index", "value")
 
     def __init__(self, index: "_Index", value: str) -> None:
-        self.index, self.value = index, value
+        self.index = index
+        self.value = value
 
 
 class _Index:
@@ -53,7 +54,11 @@ class _Index:
     __slots__ = ("bit", "buckets", "by", "errors", "name", "of_metadata", "sparse")
 
     def __init__(self, name: str, bit: int, by: IndexBy, sparse: bool, of_metadata: bool) -> None:
-        self.name, self.bit, self.by, self.sparse, self.of_metadata = name, bit, by, sparse, of_metadata
+        self.name = name
+        self.bit = bit
+        self.by = by
+        self.sparse = sparse
+        self.of_metadata = of_metadata
         self.errors = 0
         self.buckets: dict[str, _Bucket] = {}
 
@@ -220,7 +225,8 @@ class ObjectCache:
             entry = entries[key[1]] = _Entry()
             self._count += 1
         parts = changed_parts(entry.stored, stored) if entry.stored and self._has_spec else ALL_PARTS
-        entry.obj, entry.revision = new, revision
+        entry.obj = new
+        entry.revision = revision
         entry.stored = stored if self._decode is not None else b""
         self._decoded.pop(entry, None)
         if entry.stored:

@@ -198,17 +198,22 @@ class EventRecorder:
         field_path: str,
     ) -> None:
         clock = self._objects.clock
-        now_ns, is_routine = clock.monotonic_ns(), reason in ROUTINE and type_ == "Normal"
+        now_ns = clock.monotonic_ns()
+        is_routine = reason in ROUTINE and type_ == "Normal"
         if is_routine and not self._routine.has_token(ROUTINE_BURST, 1 / ROUTINE_PER_SECOND, now_ns):
             self._counts["limited"] += 1
             return
-        metadata, wall_ns = obj.metadata, clock.wall_ns()
+        metadata = obj.metadata
+        wall_ns = clock.wall_ns()
         place = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
-        subject, refill_s = f"{metadata.uid or place}/{type_}", REFILL_SECONDS
+        subject = f"{metadata.uid or place}/{type_}"
+        refill_s = REFILL_SECONDS
         if reason in OWN_REFILL_SECONDS:
-            subject, refill_s = f"{subject}/{reason}", OWN_REFILL_SECONDS[reason]
+            subject = f"{subject}/{reason}"
+            refill_s = OWN_REFILL_SECONDS[reason]
         elif shared := self.shared_subject(obj):
-            subject, refill_s = f"{shared}/{type_}", SHARED_REFILL_SECONDS
+            subject = f"{shared}/{type_}"
+            refill_s = SHARED_REFILL_SECONDS
         if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return
@@ -230,7 +235,8 @@ class EventRecorder:
         self._enqueue(event)
 
     def _new_event(self, obj: ApiObject, identity: _Identity, wall_ns: int) -> core.Event:
-        kind, metadata = kind_of(obj), obj.metadata
+        kind = kind_of(obj)
+        metadata = obj.metadata
         namespace = metadata.namespace or NAMESPACE_DEFAULT
         now = time_from_ns(wall_ns)
         event = core.Event(
@@ -249,12 +255,14 @@ class EventRecorder:
         # kubectl shows the events of one second in the order of their names, so these begin with the time.
         self._named_ns = max(wall_ns, self._named_ns + 1)
         name = f"{metadata.name[:230]}.{self._named_ns:016x}{self._rng.getrandbits(16):04x}"
-        event.metadata.name, event.metadata.namespace = name, namespace
+        event.metadata.name = name
+        event.metadata.namespace = namespace
         event.metadata.uid = self._objects.new_uid()
         event.metadata.creationTimestamp.CopyFrom(now)
         involved = event.involvedObject
         involved.kind, involved.apiVersion = kind.kind, api_version_of(obj)
-        involved.name, involved.uid = metadata.name, metadata.uid
+        involved.name = metadata.name
+        involved.uid = metadata.uid
         if identity.field_path:
             involved.fieldPath = identity.field_path
         if metadata.namespace:

@@ -14,7 +14,9 @@ from orchestra.store.mvcc.model import KeyValue, Put, Range
 log = get_logger("registry")
 
 PREFIX: Final = b"/registry/images.orchestra.dev/"
-TAGS, MANIFESTS, BLOBS = "tags", "manifests", "blobs"
+TAGS = "tags"
+MANIFESTS = "manifests"
+BLOBS = "blobs"
 # This key is written whenever the record of a manifest or blob is removed, so that one comparison tells
 # whether all records are still there.
 REMOVALS: Final = b"/registry/imageremovals.orchestra.dev"
@@ -82,7 +84,8 @@ async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Rec
 
     It never ends. If the watch breaks, it lists all records again.
     """
-    prefix, backoff = key_of(kind), Backoff(100, 5000)
+    prefix = key_of(kind)
+    backoff = Backoff(100, 5000)
     known: set[bytes] = set()
     while True:
         try:

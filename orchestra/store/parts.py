@@ -10,7 +10,11 @@ from orchestra.base.varint import read_varint
 from orchestra.objects.ownership.packing import without_pack
 
 # These are bits. The metadata's managed fields do not count, and STATUS stands for all that follows the spec.
-NO_PART, METADATA, SPEC, STATUS, ALL_PARTS = 0, 1, 2, 4, 7
+NO_PART = 0
+METADATA = 1
+SPEC = 2
+STATUS = 4
+ALL_PARTS = 7
 
 _METADATA_TAG: Final = 0x0A
 _SPEC_TAG: Final = 0x12

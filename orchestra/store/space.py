@@ -101,7 +101,8 @@ class Space:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._served, volume.spec.claimRef.uid, sign)
-                folder, size = volumes.home_of(volume).rpartition("/")[0], volume.spec.capacity
+                folder = volumes.home_of(volume).rpartition("/")[0]
+                size = volume.spec.capacity
                 for node in volumes.holders(volume):
                     held = self._held.setdefault((node, folder), Counter())
                     _add(held, volumes.class_of(volume), sign * volumes.storage_bytes(size))
@@ -138,7 +139,8 @@ class Space:
 
     def give(self, claim: storage.PersistentVolumeClaim, node: str) -> None:
         """Counts a claim in full against a node until its volume exists. Safe to repeat."""
-        uid, name = _identity(claim), volumes.class_of(claim)
+        uid = _identity(claim)
+        name = volumes.class_of(claim)
         entry = node, name, volumes.storage_bytes(claim.spec.resources.requests)
         if uid not in self._served and self._given.get(uid) != entry:
             self.take_back(uid)
@@ -221,7 +223,8 @@ class Space:
     def wait_for(self, demands: Iterable[Demand]) -> None:
         """Has `on_room` called once, when the first of these refused demands can be met."""
         for demand in demands:
-            refused, disk = self._refused.setdefault(demand.node, {}), (demand.folder, demand.reserves)
+            refused = self._refused.setdefault(demand.node, {})
+            disk = (demand.folder, demand.reserves)
             if disk not in refused or demand.wanted <= refused[disk].wanted:
                 refused[disk] = demand
 

@@ -45,10 +45,15 @@ def autoscaler(kind: str, name: str, least: int, most: int) -> autoscaling.Horiz
     """An autoscaler that keeps the pods of a workload at 20 millicores each."""
     made = autoscaling.HorizontalPodAutoscaler(metadata={"name": name, "namespace": "default"})
     target = made.spec.scaleTargetRef
-    target.apiVersion, target.kind, target.name = "apps/v1", kind, name
-    made.spec.minReplicas, made.spec.maxReplicas = least, most
+    target.apiVersion = "apps/v1"
+    target.kind = kind
+    target.name = name
+    made.spec.minReplicas = least
+    made.spec.maxReplicas = most
     cpu = made.spec.metrics.add(type="Resource").resource
-    cpu.name, cpu.target.type, cpu.target.averageValue.string = "cpu", "AverageValue", "20m"
+    cpu.name = "cpu"
+    cpu.target.type = "AverageValue"
+    cpu.target.averageValue.string = "20m"
     return made
 
 
@@ -82,13 +87,15 @@ async def scale_up_ms() -> list[Figure]:
     Each round has an application of its own, because a step that comes again and again is no sharp rise. The
     anchor is a change of `spec.replicas` by hand, under the same load.
     """
-    by_load, by_hand = [], []
+    by_load = []
+    by_hand = []
     async with cluster_of(2) as (cluster, client):
         callers = [await application(cluster, client, f"web-{n}") for n in range(ROUNDS + ANCHOR_ROUNDS)]
         for number in range(ROUNDS):
             await client.create(autoscaler("Deployment", f"web-{number}", 1, 2))
         for number, caller in enumerate(callers):
-            name, is_anchor = f"web-{number}", number >= ROUNDS
+            name = f"web-{number}"
+            is_anchor = number >= ROUNDS
             async with asyncio.timeout(WAIT_SECONDS):
                 if not is_anchor:
                     await measured(client, name)

@@ -48,7 +48,8 @@ _DRAWN = """([selector, count]) => new Promise((done) => {
 
 
 def _deployment(name: str) -> apps.Deployment:
-    pods, made = sleepers(name, PODS_EACH), apps.Deployment()
+    pods = sleepers(name, PODS_EACH)
+    made = apps.Deployment()
     made.metadata.CopyFrom(pods.metadata)
     made.spec.replicas = PODS_EACH
     made.spec.selector.CopyFrom(pods.spec.selector)
@@ -109,7 +110,8 @@ async def _timed_open(cluster: LocalCluster, client: Client, browser: "Browser")
     """Also returns the milliseconds from the start of the navigation, and the bytes of the overview."""
     from scripts.browser import link_to
 
-    page, frames = await browser.new_page(viewport={"width": 1440, "height": 900}), list[int]()
+    page = await browser.new_page(viewport={"width": 1440, "height": 900})
+    frames = list[int]()
     page.on("websocket", lambda socket: socket.on("framereceived", lambda data: frames.append(len(data))))
     await page.goto(await link_to(cluster.server, client), wait_until="commit")
     dots = min(_CARDS_MAX, PODS // PODS_EACH) * PODS_EACH
@@ -120,7 +122,8 @@ async def _timed_open(cluster: LocalCluster, client: Client, browser: "Browser")
 async def _first_view(cluster: LocalCluster, client: Client, browser: "Browser") -> Figure:
     # Chromium's own start is not the page's.
     await (await browser.new_page()).close()
-    times, sent = [], 0
+    times = []
+    sent = 0
     for _ in range(VIEWS + 1):
         page, ms, sent = await _timed_open(cluster, client, browser)
         times.append(ms)
@@ -156,7 +159,8 @@ async def _kubectl_ms(cluster: LocalCluster, client: Client) -> float:
 
 async def _change(cluster: LocalCluster, client: Client, browser: "Browser") -> Figure:
     """Times the way from a cordon's request to the frame that shows it, and to a watch of gRPC."""
-    on_screen, at_watch = [], []
+    on_screen = []
+    at_watch = []
     async with await _open(cluster, client, browser) as page:
         node = await page.locator(".nodes h3").first.text_content() or ""
         watch = changes(client, NODE, "", node)
@@ -179,7 +183,8 @@ async def _cpu_pct(cluster: LocalCluster, client: Client, is_replacing: bool) ->
     assert cluster.master is not None
     names = [pod.metadata.name for pod in (await client.list(POD, "default", limit=1000)).items]
     doomed = cycle(names[:: len(names) // WATCHED_SECONDS])
-    began, before = time.monotonic(), cpu_seconds(cluster.master.pid, children=True)
+    began = time.monotonic()
+    before = cpu_seconds(cluster.master.pid, children=True)
     for _ in range(WATCHED_SECONDS):
         if is_replacing:
             await client.delete(POD, "default", next(doomed))

@@ -153,10 +153,8 @@ def _written(server: Server) -> int:
 def _read(folder: Path) -> Iterator[Json]:
     for file in sorted(folder.rglob("*.yaml")):
         for document in read_documents(file.read_bytes(), Budget()):
-            if (
-                isinstance(found := document.root and document.root.value, dict)
-                and found.get("kind") == "CustomResourceDefinition"
-            ):
+            found = document.root and document.root.value
+            if isinstance(found, dict) and found.get("kind") == "CustomResourceDefinition":
                 yield found
 
 
@@ -179,7 +177,8 @@ def _generated() -> Iterator[Json]:
 
 
 def _definition(group: str, kind: str, spec: Json) -> Json:
-    plural, whole = f"{kind.lower()}s", {"type": "object", "properties": {"spec": spec}}
+    plural = f"{kind.lower()}s"
+    whole = {"type": "object", "properties": {"spec": spec}}
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",

@@ -22,7 +22,8 @@ from scripts.benchmarks.processes import cpu_seconds
 from scripts.own_network import machine_network
 
 SERVICES = (10, 1_000, 10_000)
-ROUNDS, SECONDS = 3, 2
+ROUNDS = 3
+SECONDS = 2
 SUFFIX = "default.svc.cluster.local"
 # With the root as a local zone, it asks no other server.
 UNBOUND = """server:
@@ -94,7 +95,8 @@ async def run_unbound(
 async def _compare(agent: Server, records: dict[str, str]) -> Figure:
     """Asks for all names in random order. Then for names that do not exist, each once, so no kept reply helps."""
     with tempfile.TemporaryDirectory() as folder:
-        known, new = Path(folder, "known"), Path(folder, "new")
+        known = Path(folder, "known")
+        new = Path(folder, "new")
         known.write_text(
             "".join(f"{name} A\n" for name in random.Random(0).sample(list(records), len(records)))
         )
@@ -139,7 +141,8 @@ async def dns_per_s() -> list[Figure]:
     with machine_network():
         for tools in ("network", "dns"):
             await _output(Path(__file__).parents[1] / "install", tools)
-    figures, records = [], {}
+    figures = []
+    records = {}
     async with cluster_of(1) as (cluster, client):
         pid = cluster.agents["n1"].pid
         await _settled(pid)

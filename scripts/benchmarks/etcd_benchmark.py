@@ -71,7 +71,8 @@ async def _compare(name: str, work: str, servers: dict[str, Running], anchor: st
     costs: dict[str, list[float]] = {address: [] for address in servers}
     for _ in range(ROUNDS):
         for address, running in servers.items():
-            calls, before = int(rates[address][-1] * SECONDS), _cpu_seconds(running)
+            calls = int(rates[address][-1] * SECONDS)
+            before = _cpu_seconds(running)
             rates[address].append(await _rate(address, work, calls))
             costs[address].append((_cpu_seconds(running) - before) / calls * 1e6)
     ours, theirs = (each[1:] for each in rates.values())

@@ -66,7 +66,8 @@ def _copy_and_unpack(folder: Path, name: str) -> float:
 async def image_pull_ms() -> list[Figure]:
     """Fetching, checking and unpacking, in turns with skopeo and umoci."""
     install("images")
-    ours, theirs = [], []
+    ours = []
+    theirs = []
     with tempfile.TemporaryDirectory() as place, registry(Path(place)) as served:
         served.push(_IMAGE, _layers(), {"Cmd": ["python3"]})
         name = f"{served.address}/{_IMAGE}"

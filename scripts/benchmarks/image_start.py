@@ -51,7 +51,8 @@ def _unpack(place: Path) -> tuple[str, ...]:
 async def _pod(runtime: LocalRuntime, place: Path, root: Root) -> tuple[float, float]:
     """Milliseconds until `true` runs in a new pod, and until that pod is removed."""
     place.mkdir()
-    pod, manifest = place.name, core.Pod()
+    pod = place.name
+    manifest = core.Pod()
     security = security_of(manifest, manifest.spec.containers.add(), 0, of_image=root.base == "image")
     spec = ContainerSpec(
         f"{pod}/c/1",
@@ -79,7 +80,8 @@ async def image_start_ms() -> list[Figure]:
     install("images")
     install("programs")
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as directory:
-        place, runc = Path(directory), []
+        place = Path(directory)
+        runc = []
         taken: dict[Root, list[tuple[float, float]]] = {
             Root("image", _unpack(place)): [],
             Root(): [],

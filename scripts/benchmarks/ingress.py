@@ -75,7 +75,8 @@ async def ingress_costs() -> list[Figure]:
     """Each route has a host and a Service of its own, and every second one a certificate."""
     install("http")
     install("edge")
-    figures, authority = [], Authority()
+    figures = []
+    authority = Authority()
     routes = [Route(f"app-{number}", number % 2 == 1) for number in range(max(ROUTES))]
     async with cluster_of(1) as (cluster, client):
         await need_pod_network(client)
@@ -107,7 +108,8 @@ async def _throughput(
     cluster: LocalCluster, routes: Sequence[Route], server: str, authority: Authority
 ) -> list[Figure]:
     """wrk on the machine calls the last routes, through both proxies in turns."""
-    figures, proxies = [], ((cluster.address("n1"), _PORTS), ("127.0.0.1", HAND_PORTS))
+    figures = []
+    proxies = ((cluster.address("n1"), _PORTS), ("127.0.0.1", HAND_PORTS))
     (folder := cluster.data_dir / "by-hand").mkdir(exist_ok=True)
     async with proxy_by_hand(folder, routes, f"{server}:{OTHER_PORT}", authority):
         for route in routes[-2:]:
@@ -120,7 +122,8 @@ async def _throughput(
 
 async def _new_routes(cluster: LocalCluster, client: Client, count: int, authority: Authority) -> Figure:
     """Measures from the start of an Ingress's creation to its first answer. Its Service is just as new."""
-    taken, writes = [], []
+    taken = []
+    writes = []
     routes = [Route(f"new-{count}-{number}", number % 2 == 1) for number in range(NEW_ROUTES)]
     for route in routes:
         await _prepare(client, route, "server", authority)
@@ -153,7 +156,8 @@ async def _changing(
             other = Route("other", is_https=False).ingress(routes[0].name)
             other.metadata.annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
             path = other.spec.rules[0].ingressRuleValue.http.paths[0]
-            path.path, path.pathType = f"/{number // 10}/.*", "ImplementationSpecific"
+            path.path = f"/{number // 10}/.*"
+            path.pathType = "ImplementationSpecific"
             await client.apply(other)
             done.append(number)
             await asyncio.sleep(_CHANGE_PAUSE_SECONDS)
@@ -174,7 +178,10 @@ async def _restart_agent(tour: Tour, name: str) -> None:
 async def ingress_failed_requests() -> list[Figure]:
     """The machine calls the proxies of three nodes, while pods, routes and certificates change and agents die."""
     install("edge")
-    kept, new, cycles, authority = Tally(), Tally(), 0, Authority()
+    kept = Tally()
+    new = Tally()
+    cycles = 0
+    authority = Authority()
     routes = [Route("plain", is_https=False), Route("secure", is_https=True)]
     async with rolling.application(keep=False) as (tour, _), contextlib.AsyncExitStack() as stack:
         for route in routes:
@@ -182,7 +189,8 @@ async def ingress_failed_requests() -> list[Figure]:
             await tour.client.apply(route.ingress())
         for node, route in itertools.product(map(tour.cluster.address, tour.cluster.agents), routes):
             await _until_served(_caller(node, _PORTS, route, authority))
-            target, tls = (node, _PORTS[_scheme(route)]), authority.trust if route.is_https else None
+            target = (node, _PORTS[_scheme(route)])
+            tls = authority.trust if route.is_https else None
             # A handshake of TLS costs this process as much as many requests, so those are rarer.
             for tally, clients, pause in ((kept, 2, 0.001), (new, 1, 0.2) if tls else (new, 8, 0.001)):
                 load = Load(

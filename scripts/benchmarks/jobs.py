@@ -21,7 +21,8 @@ JOB_SECONDS = 60.0
 def short_job(name: str) -> batch.Job:
     """A Job that ends at once, and is not retried."""
     job = batch.Job()
-    job.metadata.name, job.metadata.namespace = name, "default"
+    job.metadata.name = name
+    job.metadata.namespace = "default"
     job.spec.backoffLimit = 0
     job.spec.template.spec.restartPolicy = "Never"
     job.spec.template.spec.containers.add(name="c", command=[COMMAND])
@@ -87,7 +88,8 @@ async def jobs_per_s(count: int = JOBS) -> list[Figure]:
     for name, at_once in (("jobs_per_s", 1), (f"jobs_per_s_{AT_ONCE}_at_once", AT_ONCE)):
         async with cluster_of(1) as (cluster, client):
             (agent,) = cluster.agents.values()
-            before_mb, began = resident_mb(agent.pid, "RssAnon"), time.perf_counter()
+            before_mb = resident_mb(agent.pid, "RssAnon")
+            began = time.perf_counter()
             taken = await run_jobs(client, count, at_once)
             rate = count / (time.perf_counter() - began)
             tenth = max(1, count // 10)

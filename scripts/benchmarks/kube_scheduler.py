@@ -34,13 +34,13 @@ class KubeScheduler:
     """A kube-apiserver with nodes, on which each measurement starts a new kube-scheduler."""
 
     def __init__(self, server: rest_servers.Server, session: aiohttp.ClientSession, folder: Path) -> None:
-        self._server, self._session, self._folder = server, session, folder
+        self._server = server
+        self._session = session
+        self._folder = folder
 
     async def _call(self, method: str, path: str, body: Manifest | None = None) -> None:
-        url, headers = (
-            f"https://{self._server.address}{path}",
-            {"Authorization": f"Bearer {self._server.token}"},
-        )
+        url = f"https://{self._server.address}{path}"
+        headers = {"Authorization": f"Bearer {self._server.token}"}
         async with self._session.request(method, url, json=body, headers=headers) as answer:
             said = await answer.text()
             if not answer.ok:

@@ -40,7 +40,10 @@ def _measure() -> list[Figure]:
         checks = [f"http://{lan.network.address(node)}:{port}/" for node in NODES]
         until(lambda: set(lan.ask("m", *checks)) == {"200"})
         lan.cut_power("m")
-        failovers, plain, successor, moved_back = [], [], "", 0
+        failovers = []
+        plain = []
+        successor = ""
+        moved_back = 0
         for _ in range(ROUNDS):
             holder, ms = _first_answer(lan, time.monotonic())
             plain.append(ms)

@@ -22,7 +22,8 @@ DECISIONS = 20_000
 PEER_DECISIONS = 1_000
 ZONES = 10
 WORKLOADS = 50
-HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
+HOSTNAME = "kubernetes.io/hostname"
+ZONE = "topology.kubernetes.io/zone"
 REQUIRED, PREFERRED = (f"{how}DuringSchedulingIgnoredDuringExecution" for how in ("required", "preferred"))
 
 
@@ -96,7 +97,8 @@ def _pods(workloads: int, rules: Callable[[int], Manifest]) -> list[Manifest]:
     """The pods of all workloads, in a random order that is also the order of their names."""
     pods = []
     for number, workload in enumerate(random.Random(1).choices(range(workloads), k=DECISIONS)):
-        pod, name = _template(workload, rules(workload)), f"w{workload}"
+        pod = _template(workload, rules(workload))
+        name = f"w{workload}"
         owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}
         pod["metadata"] |= {"name": f"p{number:06}", "ownerReferences": [owner]}
         pods.append(pod)

@@ -29,7 +29,8 @@ from scripts.own_network import own_network
 from scripts.services import PORT, TARGET_PORT, network_of, service
 
 POLICIES = 1_000
-START_ROUNDS, STARTS_EACH = 10, 20
+START_ROUNDS = 10
+STARTS_EACH = 20
 _WAIT_SECONDS = 120.0
 _SILENCE_SECONDS = 0.5
 
@@ -37,9 +38,11 @@ _SILENCE_SECONDS = 0.5
 def _policy(name: str, app: str, port: int) -> networking.NetworkPolicy:
     """Returns a policy that isolates all pods in both directions, and opens one port for one application."""
     made = networking.NetworkPolicy()
-    made.metadata.name, made.metadata.namespace = name, "default"
+    made.metadata.name = name
+    made.metadata.namespace = "default"
     made.spec.policyTypes[:] = ["Ingress", "Egress"]
-    incoming, outgoing = made.spec.ingress.add(), made.spec.egress.add()
+    incoming = made.spec.ingress.add()
+    outgoing = made.spec.egress.add()
     for rule, peers in ((incoming, getattr(incoming, "from")), (outgoing, outgoing.to)):
         rule.ports.add().port.intVal = port
         peers.add().podSelector.matchExpressions.add(key="app", operator="In", values=[app, "server"])
@@ -74,7 +77,8 @@ async def _cluster(*, has_policies: bool) -> AsyncIterator[tuple[Client, str, Lo
         with own_network():
             cluster, client = await stack.enter_async_context(cluster_of(1))
             await need_pod_network(client)
-        server, caller = await start(client, nginx("server")), sleeper("client")
+        server = await start(client, nginx("server"))
+        caller = sleeper("client")
         caller.metadata.labels["app"] = "client"
         await start(client, caller)
         address = (await client.create(service("server", app="server"))).spec.clusterIP
@@ -90,7 +94,8 @@ async def policy_costs() -> list[Figure]:
         _cluster(has_policies=False) as (plain, plain_url, _),
         _cluster(has_policies=True) as (guarded, guarded_url, cluster),
     ):
-        slower, usual = [], []
+        slower = []
+        usual = []
         for _round in range(START_ROUNDS):
             slower += await start_times(guarded, STARTS_EACH)
             usual += await start_times(plain, STARTS_EACH)

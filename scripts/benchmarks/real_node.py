@@ -62,7 +62,8 @@ class _Pods:
         while True:
             async with self._session.get(_PODS, params=query) as answer:
                 async for line in answer.content:
-                    now, event = time.perf_counter(), json.loads(line)
+                    now = time.perf_counter()
+                    event = json.loads(line)
                     if event["type"] == "ERROR":
                         raise RuntimeError(f"the watch of pods has failed: {event['object']['message']}")
                     metadata = event["object"]["metadata"]
@@ -92,7 +93,8 @@ class _Pods:
         await self._until_running(0)
 
     async def _create(self, path: str, body: object, pods: int) -> float:
-        began, before = time.perf_counter(), len(self._running)
+        began = time.perf_counter()
+        before = len(self._running)
         async with self._session.post(path, json=body) as answer:
             await answer.read()
         await self._until_running(before + pods)
@@ -194,7 +196,8 @@ async def real_node() -> list[Figure]:
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name, images(Path(name)) as served:
         own = await ours(Path(name, "ours"), served)
         real = await _theirs(Path(name, "real"), served)
-    seconds, real_seconds = median(own.many), median(real.many)
+    seconds = median(own.many)
+    real_seconds = median(real.many)
     notes: dict[str, float | int | str] = {
         "pods": AT_ONCE,
         "seconds": round(seconds, 2),

@@ -106,7 +106,8 @@ class Server:
         output, errors = await client.communicate()
         if client.returncode:
             raise RuntimeError(f"a request to {self.address} failed: {errors.decode().strip()}")
-        used, said = sum(map(cpu_seconds, self.pids)) - before, json.loads(output)
+        used = sum(map(cpu_seconds, self.pids)) - before
+        said = json.loads(output)
         return Took(said["Seconds"], used, said["CPUSeconds"], said["Bytes"], said["Events"], said["Ended"])
 
     async def create(self, path: str, name: str) -> None:
@@ -143,7 +144,9 @@ async def kubernetes(*flags: str) -> AsyncIterator[Server]:
         install(name)
     async with stores.etcd(1, str(TOOLS / "etcd-3.6")) as etcd:
         with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name:
-            folder, token, (port,) = Path(name), secrets.token_hex(16), free_ports(1)
+            folder = Path(name)
+            token = secrets.token_hex(16)
+            (port,) = free_ports(1)
             (folder / "tokens").write_text(f"{token},bench,bench,{SUPERUSERS}\n")
             (folder / "key").write_bytes(key := new_key())
             (folder / "public").write_bytes(

@@ -24,7 +24,8 @@ NEW_SERVICES = 60
 
 def _web(version: int) -> apps.Deployment:
     made = apps.Deployment()
-    made.metadata.name, made.metadata.namespace = "web", "default"
+    made.metadata.name = "web"
+    made.metadata.namespace = "default"
     made.spec.replicas = 3
     made.spec.selector.matchLabels["app"] = made.spec.template.metadata.labels["app"] = "web"
     program = Path(__file__).with_name("web_server.py").read_text()
@@ -41,7 +42,8 @@ async def application(*, keep: bool = True) -> AsyncIterator[tuple[Tour, list[in
     """Three nodes with the Deployment, and the network of a client pod on each."""
     async with cluster_of(3, keep=keep) as (cluster, client), AsyncExitStack() as stack:
         await need_pod_network(client)
-        tour, networks = Tour(cluster, client, cluster.data_dir), []
+        tour = Tour(cluster, client, cluster.data_dir)
+        networks = []
         for node in cluster.agents:
             pod = sleeper(f"client-{node}")
             pod.spec.nodeName = node
@@ -83,10 +85,13 @@ async def _scale(tour: Tour, replicas: int) -> None:
 
 async def rolling_failed_requests() -> list[Figure]:
     """The machine calls every node port and the cluster IP; a pod on each node calls the cluster IP."""
-    kept, new, cycles = Tally(), Tally(), 0
+    kept = Tally()
+    new = Tally()
+    cycles = 0
     async with application() as (tour, networks), AsyncExitStack() as loads:
         web = await tour.client.create(service("web", app="web", type="NodePort"))
-        node_ports, cluster_ip = await wait_for_node_ports(tour.cluster, web), (web.spec.clusterIP, PORT)
+        node_ports = await wait_for_node_ports(tour.cluster, web)
+        cluster_ip = (web.spec.clusterIP, PORT)
         callers = [(each, None) for each in (*node_ports, cluster_ip)] + [
             (cluster_ip, each) for each in networks
         ]

@@ -42,11 +42,13 @@ class Route(NamedTuple):
     def ingress(self, service: str = "") -> networking.Ingress:
         """Returns the route's Ingress. With `service`, it leads to another Service than its own."""
         made = networking.Ingress()
-        made.metadata.name, made.metadata.namespace = self.name, "default"
+        made.metadata.name = self.name
+        made.metadata.namespace = "default"
         path = made.spec.rules.add(host=self.host).ingressRuleValue.http.paths.add(
             path="/", pathType="Prefix"
         )
-        path.backend.service.name, path.backend.service.port.number = service or self.name, PORT
+        path.backend.service.name = service or self.name
+        path.backend.service.port.number = PORT
         if self.is_https:
             made.spec.tls.add(hosts=[self.host], secretName=self.name)
         return made
@@ -62,8 +64,10 @@ class Authority:
 
     def secret(self, route: Route) -> core.Secret:
         """Returns a Secret with a new key and certificate."""
-        made, key = core.Secret(type="kubernetes.io/tls"), new_key()
-        made.metadata.name, made.metadata.namespace = route.name, "default"
+        made = core.Secret(type="kubernetes.io/tls")
+        key = new_key()
+        made.metadata.name = route.name
+        made.metadata.namespace = "default"
         made.data["tls.key"] = key
         made.data["tls.crt"] = issue(route.name, public_key_of(key), self._key, [route.host])
         return made

@@ -98,7 +98,8 @@ async def _ratios(client: Client, urls: tuple[str, str]) -> list[Figure]:
 
 async def _endpoint_changes(client: Client, caller: Caller, servers: list[str]) -> Figure:
     """Replaces a Service's endpoint: from the start of the write to the first answer of the new one."""
-    taken, writes = [], []
+    taken = []
+    writes = []
     for _ in range(CHANGES):
         (new,) = set(servers) - {await caller.ask()}
         began = time.perf_counter()

@@ -26,7 +26,9 @@ PROCESSES = 3
 AGENTS = 100
 ROUNDS = 3
 # The work of one round.
-CREATES, GETS, PODS = 500, 3_000, 700
+CREATES = 500
+GETS = 3_000
+PODS = 700
 _WAIT_SECONDS = 300
 _ANCHOR = "one_process"
 

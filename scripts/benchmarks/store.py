@@ -127,7 +127,8 @@ async def _puts_per_s(members: int) -> Figure:
     }
     notes["etcd"] = round(median(rates["etcd"]))
     notes["to_etcd"] = ratio(rates["ours"], rates["etcd"])
-    value, anchor = median(rates["ours"]), median(rates["echo"])
+    value = median(rates["ours"])
+    anchor = median(rates["echo"])
     return Figure("store_put_per_s", value, "put/s", None, "grpc.aio echo", anchor, notes)
 
 
@@ -242,8 +243,10 @@ async def leader_failover_ms() -> list[Figure]:
     ours = await _failovers(stores.orchestra(3))
     notes: dict[str, float | int | str] = {"n": len(ours)}
     theirs = await _failovers(stores.etcd(3))
-    anchor, notes["etcd_p99"] = percentile(theirs, 0.5), round(percentile(theirs, 0.99))
-    p50, p99 = percentile(ours, 0.5), percentile(ours, 0.99)
+    anchor = percentile(theirs, 0.5)
+    notes["etcd_p99"] = round(percentile(theirs, 0.99))
+    p50 = percentile(ours, 0.5)
+    p99 = percentile(ours, 0.99)
     return [Figure("leader_failover_ms", p50, "ms", p99, "etcd", anchor, notes)]
 
 

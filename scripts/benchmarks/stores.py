@@ -104,7 +104,8 @@ async def orchestra(members: int) -> AsyncIterator[Running]:
     peers = [f"127.0.0.1:{port}" for port in ports[:members]]
     initial = ",".join(f"{name}={peer}" for name, peer in zip(names, peers, strict=True))
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as folder:
-        commands, addresses = [], []
+        commands = []
+        addresses = []
         for at, name in enumerate(names):
             etcd = f"127.0.0.1:{ports[2 * members + at]}"
             command = [
@@ -136,7 +137,8 @@ async def etcd(members: int, program: str = "") -> AsyncIterator[Running]:
     peers = [f"http://127.0.0.1:{port}" for port in ports[:members]]
     initial = ",".join(f"{name}={peer}" for name, peer in zip(names, peers, strict=True))
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as folder:
-        commands, addresses = [], []
+        commands = []
+        addresses = []
         for at, name in enumerate(names):
             address = f"127.0.0.1:{ports[members + at]}"
             command = [program, "--name", name, "--data-dir", f"{folder}/{name}", "--log-level", "error"]

@@ -14,7 +14,8 @@ from scripts.benchmarks.pods import sleeper
 from scripts.services import TARGET_PORT, output_in
 
 # Both ways take turns in short rounds, so that other load on the machine affects both.
-ROUNDS, ROUND_SECONDS = 20, 0.25
+ROUNDS = 20
+ROUND_SECONDS = 0.25
 CONNECTIONS = 32
 # On one port, the ended connections of one way would occupy the addresses that the other way needs.
 OTHER_PORT = TARGET_PORT + 1

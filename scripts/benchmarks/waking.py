@@ -54,7 +54,8 @@ async def _cluster(agents: int, masters: int) -> AsyncIterator[tuple[LocalCluste
 
 def _nginx(name: str) -> apps.Deployment:
     made = apps.Deployment()
-    made.metadata.name, made.metadata.namespace = name, "default"
+    made.metadata.name = name
+    made.metadata.namespace = "default"
     made.metadata.annotations[SLEEP_AFTER] = f"{_IDLE_MS}ms"
     made.spec.selector.matchLabels["app"] = made.spec.template.metadata.labels["app"] = name
     container = made.spec.template.spec.containers.add(name="nginx", image=_IMAGE)
@@ -76,7 +77,8 @@ async def _without_pods(client: Client, name: str) -> None:
 
 async def wake_ms() -> list[Figure]:
     """From the first packet to the answer, beside the same pod from its creation to its answer, in turns."""
-    woken, plain = [], []
+    woken = []
+    plain = []
     async with _cluster(1, 1) as (_, client):
         address = (await _deploy(client, "web")).spec.clusterIP
         for _ in range(max(CYCLES // 20, 5) + 1):
@@ -95,7 +97,8 @@ async def wake_ms() -> list[Figure]:
 
 async def _plain_start_ms(client: Client) -> float:
     pod = core.Pod(spec=_nginx("plain").spec.template.spec)
-    pod.metadata.name, pod.metadata.namespace = "plain", "default"
+    pod.metadata.name = "plain"
+    pod.metadata.namespace = "default"
     await asyncio.sleep(0.2)
     began = time.perf_counter()
     await client.create(pod)
@@ -111,7 +114,8 @@ class _Cycles:
     """Calls applications again and again, and counts how often the store shows that one has woken."""
 
     def __init__(self, client: Client, ways: Mapping[str, Sequence[Way]]) -> None:
-        self._client, self._ways = client, ways
+        self._client = client
+        self._ways = ways
         self._chance = random.Random(0)
         self._asleep = {name: asyncio.Event() for name in ways}
         self._count = 0
@@ -180,13 +184,16 @@ async def _applications(masters: int) -> AsyncIterator[tuple[LocalCluster, _Cycl
 
 async def wake_failed_requests() -> list[Figure]:
     """Cycles with one caller, with a crowd, and with three masters whose leader is killed again and again."""
-    name, figures = "wake_failed_requests", []
+    name = "wake_failed_requests"
+    figures = []
     async with _applications(1) as (_, cycles):
         for wanted, callers in ((CYCLES, 1), (CYCLES // 10, CROWD)):
             tally = Tally()
             count = await cycles.run(wanted, callers, tally)
             figures.append(failures(name, tally, cycles=count, callers=callers))
-    tally, count, leaders = Tally(), 0, max(CYCLES // 100, 2)
+    tally = Tally()
+    count = 0
+    leaders = max(CYCLES // 100, 2)
     async with _applications(3) as (cluster, cycles):
         for _ in range(leaders):
             both = await asyncio.gather(cycles.run(_CYCLES_PER_LEADER, 3, tally), _kill_leader(cluster))

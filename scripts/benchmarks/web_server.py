@@ -12,7 +12,8 @@ import signal
 
 async def main() -> None:
     """Serves until SIGTERM has come and all connections have ended."""
-    stop, body = asyncio.Event(), f"version {os.environ['VERSION']}\n"
+    stop = asyncio.Event()
+    body = f"version {os.environ['VERSION']}\n"
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # A client may leave at any time.

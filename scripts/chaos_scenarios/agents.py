@@ -64,7 +64,8 @@ async def kill_machine(trial: Trial) -> None:
 
 async def partition_agents(trial: Trial) -> None:
     """Cuts all agents off from the leading master, or one agent off from all masters."""
-    masters, agents = sorted(trial.cluster.masters), sorted(trial.cluster.agents)
+    masters = sorted(trial.cluster.masters)
+    agents = sorted(trial.cluster.agents)
     for number in trial.rounds():
         if number % 2:
             # Longer than the eviction grace, so that its pods are replaced.

@@ -127,12 +127,14 @@ class Endpoint:
         return given
 
     def _count(self, error: CallError, call: Call | None) -> NoAnswer:
-        code, words = error.code, error.details
+        code = error.code
+        words = error.details
         void = code in _REFUSALS or not error.sent
         self._call_log.outcomes["refused" if void else "unknown"] += 1
         self._call_log.whys[f"{code.name}: {words[:80]}"] += 1
         if code in _DEFECTS:
             self._call_log.defects.append(f"{self._client} got {code.name}: {words}")
         if call is not None:
-            call.refused, call.void = words, void
+            call.refused = words
+            call.void = void
         return NoAnswer(f"{code.name}: {words}", void=void)

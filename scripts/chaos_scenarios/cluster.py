@@ -18,7 +18,9 @@ from scripts.chaos_scenarios.dialling import dial
 from scripts.chaos_scenarios.network import Network
 from scripts.chaos_scenarios.processes import Program
 
-API, PEER, ETCD = 7070, 7071, 7072
+API = 7070
+PEER = 7071
+ETCD = 7072
 # For everything that has to happen. A busy machine needs a dozen seconds to start a master.
 READY_SECONDS = 120.0
 STATUS_SECONDS = 5.0

@@ -50,7 +50,8 @@ async def fill_disk(trial: Trial) -> None:
 async def wait_until_reported(trial: Trial, victim: str) -> None:
     """Waits until `member list` reports the full disk of a master."""
     loop = asyncio.get_running_loop()
-    end, output = loop.time() + REPORTED_SECONDS, ""
+    end = loop.time() + REPORTED_SECONDS
+    output = ""
     while loop.time() < end:
         output = await trial.cluster.retry_orchestra("member", "list", "-o", "wide", "--no-headers")
         if any(
@@ -77,7 +78,8 @@ async def use_up_log(trial: Trial, victim: str) -> None:
 
 async def move_to_small_disk(trial: Trial, name: str) -> None:
     """Moves a master's data to a tmpfs of DISK_BYTES, which only this mount namespace sees."""
-    master, folder = trial.cluster.masters[name], trial.cluster.data_dir(name)
+    master = trial.cluster.masters[name]
+    folder = trial.cluster.data_dir(name)
     await master.kill()
     aside = folder.with_suffix(".aside")
     folder.rename(aside)

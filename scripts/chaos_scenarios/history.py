@@ -197,7 +197,8 @@ def watched_up_to(watched: Watched, revision: int) -> Watched:
     """A watcher's events up to a revision."""
     events = [event for event in watched.events if event.kv.mod_revision <= revision]
     cut = Watched(watched.name, watched.key, watched.range_end, watched.prev_kv, watched.start)
-    cut.told, cut.events = min(watched.told, revision), events
+    cut.told = min(watched.told, revision)
+    cut.events = events
     return cut
 
 

@@ -72,7 +72,8 @@ class Network:
 
     def cut(self, one: Iterable[str], other: Iterable[str], *, one_way: bool = False) -> None:
         """Drops all packets between two groups; one_way: only those to the first group."""
-        one, other = set(one), set(other)
+        one = set(one)
+        other = set(other)
         for name in one:
             self._drop_from(name, self._dropped[name] | other - {name})
         for name in other if not one_way else ():

@@ -131,7 +131,8 @@ async def check_addresses(client: Client, network: Network, seconds: float) -> l
     """Each node has a link for each of its pods' addresses, and no other. Waits up to `seconds` for that."""
     end = time.monotonic() + seconds
     while True:
-        wrong, found = [], (await retry(lambda: client.list(POD, "default"))).items
+        wrong = []
+        found = (await retry(lambda: client.list(POD, "default"))).items
         if len({pod.status.podIP for pod in found}) < len(found):
             wrong.append(f"two pods have one address: {sorted(pod.status.podIP for pod in found)}")
         for name in [node.metadata.name for node in (await retry(lambda: client.list(NODE))).items]:
@@ -151,7 +152,8 @@ async def check_addresses(client: Client, network: Network, seconds: float) -> l
 
 
 def _wrong(folders: Mapping[str, Path], pods: Mapping[str, str]) -> list[str]:
-    wrong, running = [], set()
+    wrong = []
+    running = set()
     for node, folder in folders.items():
         for pid in process_tags.leftovers(int((folder / "spawner.tag").read_text())):
             uid = _pod_of(pid)

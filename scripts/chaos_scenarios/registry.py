@@ -29,7 +29,8 @@ async def _push_until_killed(trial: Trial, victim: str, images: Images, enough: 
     async with _registry(trial, victim) as registry:
         while len(images) < enough:
             data = trial.rng.randbytes(trial.rng.randrange(16, 3 << 20))
-            blob, tag = Descriptor(OCI_CONFIG, digest_of(data), len(data)), data[:8].hex()
+            blob = Descriptor(OCI_CONFIG, digest_of(data), len(data))
+            tag = data[:8].hex()
             manifest = json.dumps({"schemaVersion": 2, "config": blob.document(), "layers": []}).encode()
             try:
                 await registry.put_blob("chaos", blob.digest, data)

@@ -43,7 +43,8 @@ async def _becomes(look: Callable[[], object], wanted: object) -> None:
 
 async def cut_off(trial: Trial) -> None:
     """During each cut, the masters delete the Service that the node knows, and create another one."""
-    node, both = trial.network.address(_NODE), set(trial.cluster.agents)
+    node = trial.network.address(_NODE)
+    both = set(trial.cluster.agents)
 
     def from_pod(name: str) -> set[str]:
         return pods_in(dial(node, name, PORT, times=30))
@@ -60,10 +61,12 @@ async def cut_off(trial: Trial) -> None:
         for number in trial.rounds():
             trial.network.cut([_NODE], trial.cluster.masters)
             trial.fault(f"{_NODE} is cut off from all masters")
-            old, new = known.metadata.name, f"web-{number}"
+            old = known.metadata.name
+            new = f"web-{number}"
             following, _ = await retry(partial(client.apply, service(new, app="web", type="NodePort")))
             await retry(partial(client.delete, SERVICE, "default", old))
-            answers, end = set[str](), time.monotonic() + _CUT_SECONDS
+            answers = set[str]()
+            end = time.monotonic() + _CUT_SECONDS
             while time.monotonic() < end:
                 answers |= await asyncio.to_thread(from_pod, old)
                 answers |= pods_in([await asyncio.to_thread(ask, node, known.spec.ports[0].nodePort)])
@@ -120,7 +123,9 @@ def half_done(maps: Maps, addresses: list[str]) -> Iterator[str]:
 
 async def kill_while_changing(trial: Trial) -> None:
     """Kills the agent at a moment when nft runs for it. Every second time it kills nft too."""
-    agent, port, changing = trial.cluster.agents[_NODE], 1000, True
+    agent = trial.cluster.agents[_NODE]
+    port = 1000
+    changing = True
 
     async def change() -> None:
         nonlocal port

@@ -54,9 +54,11 @@ class Survivors:
 
     def _pod(self, name: str, command: list[str], policy: str, code: int = 0, pause: str = "") -> core.Pod:
         made = core.Pod()
-        made.metadata.name, made.metadata.namespace = name, "default"
+        made.metadata.name = name
+        made.metadata.namespace = "default"
         made.metadata.labels["app"] = "survivors"
-        made.spec.nodeName, made.spec.restartPolicy = self._node, policy
+        made.spec.nodeName = self._node
+        made.spec.restartPolicy = policy
         made.spec.terminationGracePeriodSeconds = 1
         made.spec.volumes.add(name="marks").volumeSource.hostPath.path = str(self._marks)
         container = made.spec.containers.add(name="main", command=command)

@@ -108,7 +108,8 @@ class Trial:
 
     async def wait_for_write(self, seconds: float = READY_SECONDS) -> None:
         """Waits until a write that starts after this call is acknowledged. Raises: TimeoutError."""
-        call_log, since = self.workload.call_log, time.monotonic()
+        call_log = self.workload.call_log
+        since = time.monotonic()
         async with asyncio.timeout(seconds):
             while call_log.newest_asked < since:
                 call_log.wrote.clear()
@@ -162,7 +163,8 @@ async def run_trial(scenario: Scenario, network: Network, folder: Path, seconds:
         row.violations += await _left(trial)
         trial.note("the cluster is stopped")
     row.faults = trial.faults
-    row.checked, row.violations = trial.findings.seen, row.violations + trial.findings.violations
+    row.checked = trial.findings.seen
+    row.violations = row.violations + trial.findings.violations
     row.seconds = time.monotonic() - began
     return row
 
@@ -226,7 +228,8 @@ def _count(call_logs: Sequence[CallLog], since: float, row: Row) -> None:
 
 
 async def _check_pods(scenario: Scenario, trial: Trial) -> None:
-    cluster, findings = trial.cluster, trial.findings
+    cluster = trial.cluster
+    findings = trial.findings
     async with cluster.client() as client:
         found = await pods.ready_pods(client, CONVERGE_SECONDS)
         findings.violations += await pods.check_addresses(client, trial.network, ORPHAN_SECONDS)
@@ -240,7 +243,8 @@ async def _check_pods(scenario: Scenario, trial: Trial) -> None:
 
 
 async def _check_history(trial: Trial, workload: Workload) -> None:
-    findings, cluster = trial.findings, trial.cluster
+    findings = trial.findings
+    cluster = trial.cluster
     leader = await cluster.leader()
     end = time.monotonic() + LEASE_END_SECONDS
     addresses = {name: cluster.etcd(name) for name in cluster.masters}

@@ -68,7 +68,8 @@ class Workload:
         endpoint = Endpoint(client, self._cluster.etcd(name), self.call_log)
 
         async def run() -> None:
-            rng, number = self._rng(client), 0
+            rng = self._rng(client)
+            number = 0
             while not self._ending.is_set():
                 number += 1
                 try:

@@ -67,7 +67,8 @@ async def _install_gateway_api(sender: Sender) -> None:
 async def _fuzz(masters: Masters, options: argparse.Namespace) -> bool:
     """Sends the inputs and prints the report. Returns whether the masters have passed."""
     senders = [Sender(masters, name) for name in masters.cluster.masters]
-    search, rng = Search(options.seed), random.Random(options.seed)
+    search = Search(options.seed)
+    rng = random.Random(options.seed)
     await masters.settle()
     masters.new_findings()
     before = await masters.readings()

@@ -77,7 +77,8 @@ def grow(obj: ApiObject, point: str, count: int, *, is_empty: bool) -> None:
             if not holder:
                 holder.append(_message(field.message_type, 0))
             holder = holder[0]
-    field, values = holder.DESCRIPTOR.fields_by_name[name], getattr(holder, name)
+    field = holder.DESCRIPTOR.fields_by_name[name]
+    values = getattr(holder, name)
     if not field.is_repeated:
         setattr(holder, name, "a" * count * _CHARACTERS_PER_ITEM)
     elif _is_map(field):

@@ -54,15 +54,15 @@ class Sent:
     def __init__(self, source: Json | ApiObject) -> None:
         self._source = source
         if isinstance(source, dict):
-            self.api_version, kind, self.name = (
-                source["apiVersion"],
-                source["kind"],
-                source["metadata"]["name"],
-            )
+            self.api_version = source["apiVersion"]
+            kind = source["kind"]
+            self.name = source["metadata"]["name"]
             self.kind = kinds.kind_for(self.api_version, kind)
         else:
             self.kind = kinds.kind_of(source)
-            self.api_version, kind, self.name = self.kind.api_version, self.kind.kind, source.metadata.name
+            self.api_version = self.kind.api_version
+            kind = self.kind.kind
+            self.name = source.metadata.name
         self._kind_name = kind
         self.plural = self.kind.plural if self.kind else kind.lower() + ("es" if kind.endswith("ss") else "s")
         is_namespaced = self.kind.namespaced if self.kind else kind not in _CLUSTER_SCOPED
@@ -86,7 +86,8 @@ class Sent:
         if self.kind is not None:
             return api.Object.FromString(envelope(self.kind, self.message.SerializeToString()))
         custom = api.CustomObject(api_version=self.api_version, kind=self._kind_name)
-        custom.metadata.name, custom.metadata.namespace = self.name, "default"
+        custom.metadata.name = self.name
+        custom.metadata.namespace = "default"
         custom.json = compact({"spec": self.manifest["spec"]}).decode()
         return api.Object(custom=custom)
 

@@ -66,7 +66,8 @@ async def _send_extension(sender: Sender, tried: Input, name: str) -> Answer:
     form = tried.form if sent.kind or tried.form in CUSTOM_FORMS else "json"
     try:
         for each in needed:
-            if not (answer := await sender.write(each, "json")).is_success:
+            answer = await sender.write(each, "json")
+            if not answer.is_success:
                 return answer
         for _ in range(_SERVED_LOOKS):
             if (await sender.rest("GET", f"{sent.collection}?limit=1")).is_success:

@@ -159,7 +159,8 @@ def _start_node(
 
 
 def _kubeconfig(work: Path) -> Path:
-    keys, path = work / "admin", work / "kubeconfig"
+    keys = work / "admin"
+    path = work / "kubeconfig"
     _said(_ORCHESTRA, "user", "create", "admin", "--groups", "system:masters", "--certificate-dir", str(keys))
     server = {"server": f"https://{_LAN}.1:7070", "certificate-authority": str(keys / "ca.crt")}
     user = {"client-certificate": str(keys / "client.crt"), "client-key": str(keys / "client.key")}

@@ -14,7 +14,8 @@ from scripts.official import images
 from scripts.official.cluster import POOL, NotStarted
 from scripts.programs import TOOLS
 
-SUITE, DEFINITIONS = TOOLS / "gateway-suite", TOOLS / "gateway-api"
+SUITE = TOOLS / "gateway-suite"
+DEFINITIONS = TOOLS / "gateway-api"
 _ECHO_TAGS = ("v1.5.1", "v1.6.0-dev.2", "v1.6.0-dev.3")
 # The suite waits until its pod of CoreDNS runs, and only its tests of UDPRoutes would call it.
 _IMAGES = (*(f"gateway-api/echo-basic:{tag}" for tag in _ECHO_TAGS), "coredns/coredns:v1.12.2")
@@ -40,7 +41,8 @@ def install_definitions() -> None:
 def run(logs: Path, focus: str, skip: str, minutes: float) -> int:
     """Runs the tests whose names match, and prints the result. Returns 1 if one has failed."""
     logs.mkdir(exist_ok=True)
-    usable, unusable = str(ip_network(POOL)[-2]), "192.0.2.1"
+    usable = str(ip_network(POOL)[-2])
+    unusable = "192.0.2.1"
     about = {"organization": "orchestra", "project": "orchestra", "version": "unreleased"}
     options = {
         "gatewayClassName": "orchestra",

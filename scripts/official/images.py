@@ -44,7 +44,8 @@ class Maker:
     """Stacks layers in an OCI layout, and pushes the images to a registry."""
 
     def __init__(self, folder: Path, registry: str) -> None:
-        self._layout, self._registry = folder / "layout", registry
+        self._layout = folder / "layout"
+        self._registry = registry
         # The files of the next layer.
         self.root = folder / "root"
         self.root.mkdir()
@@ -100,7 +101,8 @@ class Maker:
             "XDG_DATA_HOME": str(self._layout.parent),
         }
         for name in names:
-            source, target = f"oci:{self._layout}:{tag}", f"docker://{self._registry}/{name}"
+            source = f"oci:{self._layout}:{tag}"
+            target = f"docker://{self._registry}/{name}"
             _run("skopeo", "copy", "--quiet", "--dest-tls-verify=false", source, target, env=environment)
 
 
@@ -169,7 +171,8 @@ def _agnhost(maker: Maker) -> None:
 
     maker.copy(SUITE / "agnhost", "agnhost")
     maker.link({"agnhost-2": "agnhost"})
-    key, certificate = maker.root / "localhost.key", maker.root / "localhost.crt"
+    key = maker.root / "localhost.key"
+    certificate = maker.root / "localhost.crt"
     request = ("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-days", "3650")
     _run("openssl", *request, "-keyout", key, "-out", certificate, stderr=subprocess.DEVNULL)
     key.chmod(0o644)

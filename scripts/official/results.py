@@ -29,8 +29,10 @@ def read(report: Path) -> Iterator[Spec]:
     (suite,) = json.loads(report.read_text())
     left = suite["PreRunStats"]["SpecsThatWillRun"]
     for spec in suite["SpecReports"] or ():
-        failure, state = spec.get("Failure", {}).get("Message", ""), spec["State"]
-        is_spec, was_chosen = spec["LeafNodeType"] == "It", state != "skipped" or failure
+        failure = spec.get("Failure", {}).get("Message", "")
+        state = spec["State"]
+        is_spec = spec["LeafNodeType"] == "It"
+        was_chosen = state != "skipped" or failure
         if was_chosen and (is_spec or state != "passed"):
             name = " ".join(
                 [*(spec["ContainerHierarchyTexts"] or ()), spec["LeafNodeText"] or spec["LeafNodeType"]]
@@ -49,6 +51,7 @@ def summary(specs: Sequence[Spec]) -> str:
     for spec in failed:
         outcome = "SKIPPED" if spec.is_skipped else "FAILED"
         lines += [f"{outcome} {spec.name}", f"       {' '.join(spec.failure.split())[:300]}"]
-    run, missed = Counter(spec.area for spec in specs), Counter(spec.area for spec in failed)
+    run = Counter(spec.area for spec in specs)
+    missed = Counter(spec.area for spec in failed)
     lines += ["", *(f"{area:<18}{count - missed[area]:>4} of {count}" for area, count in sorted(run.items()))]
     return "\n".join([*lines, f"{'all':<18}{len(specs) - len(failed):>4} of {len(specs)}"])

@@ -34,9 +34,11 @@ def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
     for step in steps:
         start = time.monotonic()
         try:
-            output, mark = step(machine), "ok"
+            output = step(machine)
+            mark = "ok"
         except (Failed, subprocess.SubprocessError) as failure:
-            output, mark = str(failure), "FAILED"
+            output = str(failure)
+            mark = "FAILED"
         print(f"{time.monotonic() - start:5.0f}s  {mark}  {step.__doc__}: {output}", flush=True)
         if mark != "ok":
             return False

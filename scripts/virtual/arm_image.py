@@ -57,7 +57,8 @@ def image() -> Path:
 
 
 def _build(work: Path) -> Path:
-    root, built = work / "root", work / "image"
+    root = work / "root"
+    built = work / "image"
     bootstrap(root, "--variant=extract", "--architectures=arm64", f"--include={PACKAGES}")
     for name, text in FILES.items():
         (root / name).unlink(missing_ok=True)

@@ -76,7 +76,8 @@ def make_disk(folder: Path, disk: Path, size: str) -> None:
 
 
 def _build(work: Path) -> Path:
-    root, built = work / "root", work / "image"
+    root = work / "root"
+    built = work / "image"
     hooks = [f"--customize-hook={hook}" for hook in HOOKS]
     bootstrap(root, "--variant=apt", "--architectures=amd64", f"--include={PACKAGES}", *hooks)
     for name, text in FILES.items():

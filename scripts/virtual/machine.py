@@ -31,7 +31,8 @@ class Machine:
         self._image = image
         self._qemu: subprocess.Popen[bytes] | None = None
         with socket.create_server(("127.0.0.1", 0)) as ssh, socket.create_server(("127.0.0.1", 0)) as web:
-            self._ssh_port, self.web_port = ssh.getsockname()[1], web.getsockname()[1]
+            self._ssh_port = ssh.getsockname()[1]
+            self.web_port = web.getsockname()[1]
         subprocess.run(["cp", "--sparse=always", image / "disk", folder], check=True)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
         self.ssh_config.write_text(

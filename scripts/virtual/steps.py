@@ -65,7 +65,8 @@ def _until_serving(machine: Machine) -> None:
 @contextmanager
 def _keeping_pods(machine: Machine, *replaced: str) -> Iterator[None]:
     """Checks that the pod keeps its process across the block, and the `replaced` units get new ones."""
-    name, pids = _witness(machine), {unit: _unit(machine, unit)["MainPID"] for unit in replaced}
+    name = _witness(machine)
+    pids = {unit: _unit(machine, unit)["MainPID"] for unit in replaced}
     expect(name, "the pod does not answer")
     yield
     for unit, pid in pids.items():

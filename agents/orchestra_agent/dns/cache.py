@@ -14,12 +14,16 @@ from orchestra.base.records import dataclass
 from orchestra_agent.dns.messages import FAILURE, Answer, Question, decode
 
 SIZE_MAX: Final = 768 << 10
-TTL_MAX_S, NEGATIVE_TTL_MAX_S = 3600, 30
-STALE_TTL_S, STALE_MAX_S = 30, 86_400
+TTL_MAX_S = 3600
+NEGATIVE_TTL_MAX_S = 30
+STALE_TTL_S = 30
+STALE_MAX_S = 86_400
 # How long a question is not forwarded again after a failure: with a stale answer, and without one.
-RECHECK_S, FAILURE_S = 30, 1
+RECHECK_S = 30
+FAILURE_S = 1
 # About what Python needs for an entry and for each label of its name, beside the bytes.
-_ENTRY_BYTES, _LABEL_BYTES = 400, 48
+_ENTRY_BYTES = 400
+_LABEL_BYTES = 48
 
 
 @dataclass(slots=True)
@@ -90,7 +94,8 @@ class Cache:
     def expire(self, now: float) -> None:
         """Makes every answer stale."""
         for entry in self._entries.values():
-            entry.expires, entry.recheck = min(entry.expires, now), 0
+            entry.expires = min(entry.expires, now)
+            entry.recheck = 0
 
     def _add(self, question: Question, entry: _Entry) -> None:
         self._entries[question] = entry

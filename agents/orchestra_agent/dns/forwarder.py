@@ -49,7 +49,8 @@ class Forwarder:
 
     def without_search_domain(self, question: Question) -> list[Question]:
         """Returns the questions that become this one if a search domain of the machine is appended."""
-        name, domains = question.name, self._resolvers.searches
+        name = question.name
+        domains = self._resolvers.searches
         return [question._replace(name=name[: -len(each)]) for each in domains if name[-len(each) :] == each]
 
     def knows(self, question: Question) -> bool:

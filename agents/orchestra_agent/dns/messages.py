@@ -14,12 +14,18 @@ Name = tuple[bytes, ...]
 
 HEADER_BYTES: Final = 12
 # The largest message: over UDP without EDNS, with EDNS (it fits IPv6's smallest MTU), and over TCP.
-PLAIN_BYTES, EDNS_BYTES, TCP_BYTES = 512, 1232, 65535
+PLAIN_BYTES = 512
+EDNS_BYTES = 1232
+TCP_BYTES = 65535
 BADVERS: Final = 16
-_OPT_BYTES, _DNSSEC_OK = 11, 0x8000
-_LABEL_MAX, _NAME_MAX, _POINTER_MAX = 63, 253, 0x3FFF
+_OPT_BYTES = 11
+_DNSSEC_OK = 0x8000
+_LABEL_MAX = 63
+_NAME_MAX = 253
+_POINTER_MAX = 0x3FFF
 # Compression lets a small message hold many long names. These limit the time that it takes to read them.
-_POINTERS_MAX, _LABELS_MAX = 64, 50_000
+_POINTERS_MAX = 64
+_LABELS_MAX = 50_000
 # The types whose data may have compressed names. The data of all others passes through as bytes.
 _WITH_NAMES: Final = {
     **{

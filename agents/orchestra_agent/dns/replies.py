@@ -8,7 +8,8 @@ QueryKey = bytes | tuple[bytes]
 Topic = Hashable
 
 # About what Python needs for an entry, beside its bytes.
-_REPLY_BYTES, _LISTING_BYTES = 80, 110
+_REPLY_BYTES = 80
+_LISTING_BYTES = 110
 
 
 class Replies:

@@ -51,7 +51,8 @@ class Resolvers:
             text = self._text or ""
         if text == self._text:
             return False
-        self._text, before = text, list(self._resolvers)
+        self._text = text
+        before = list(self._resolvers)
         settings = parse_resolv_conf(text)
         self.searches = [name_of(each) for each in settings.searches]
         # Source of the default: resolv.conf(5).

@@ -18,7 +18,8 @@ from orchestra_agent.dns.zone import Zone
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 # The memory for cached replies. Each Service adds room for about one more reply.
-KEPT_BYTES, KEPT_BYTES_PER_SERVICE = 512 << 10, 300
+KEPT_BYTES = 512 << 10
+KEPT_BYTES_PER_SERVICE = 300
 _ALIASES_MAX: Final = 8
 _SMALLEST_RECORD_BYTES: Final = 14
 # The topic of replies that are reused only for a moment.
@@ -148,7 +149,8 @@ class Responder:
         """
         if answer.code != RCODE.SERVFAIL:
             return answer
-        name, bare = question.name, self._forwarder.without_search_domain(question)
+        name = question.name
+        bare = self._forwarder.without_search_domain(question)
         is_ours = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
         return _NO_NAME if is_ours or any(map(self._forwarder.knows, bare)) else answer
 

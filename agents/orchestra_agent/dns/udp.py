@@ -39,12 +39,10 @@ class UdpServer:
 
     def read(self) -> None:
         """Answers queries for one turn. Call it when the socket is readable."""
-        receive, send, kept, now = (
-            self._udp.recvfrom,
-            self._udp.sendto,
-            self._replies.by_query.get,
-            time.monotonic,
-        )
+        receive = self._udp.recvfrom
+        send = self._udp.sendto
+        kept = self._replies.by_query.get
+        now = time.monotonic
         end = now() + _TURN_S
         try:
             while True:

@@ -28,7 +28,8 @@ _NAME_SERVER: Final = (b"ns", b"dns")
 # The issuer of tokens. Their verifiers fetch its keys from this name.
 _ISSUER: Final = name_of(CLUSTER_NAME)
 _TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
-_NO_NAME, _NO_DATA = Answer(RCODE.NXDOMAIN), Answer(RCODE.NOERROR)
+_NO_NAME = Answer(RCODE.NXDOMAIN)
+_NO_DATA = Answer(RCODE.NOERROR)
 T = TypeVar("T")
 
 
@@ -61,13 +62,15 @@ class Zone:
         """
         topic: Topic
         if name == _ISSUER:
-            apex, topic = name, MASTERS
+            apex = name
+            topic = MASTERS
             found = self._of_service(MASTERS, (), name, type_, most)
         elif name[-len(self._domain) :] == self._domain:
             apex = self._domain
             found, topic = self._in_domain(name, type_, most)
         elif (address := _reversed_address(name)) is not None:
-            apex, topic = name[-2:], address
+            apex = name[-2:]
+            topic = address
             targets = [self._full_name(key, host) for key, host in self._hosts.owners(address)]
             if not targets and not any(ip_address(address) in each for each in self._ranges):
                 return None, topic
@@ -137,7 +140,8 @@ class Zone:
             return _NO_NAME
         if len(prefix) == 1 or type_ not in (QTYPE.SRV, QTYPE.ANY):
             return _NO_DATA
-        records, additional = [], {}
+        records = []
+        additional = {}
         for label, number in _some(places, most):
             if is_valid(target := self._full_name(key, label)):
                 records.append(_record(name, QTYPE.SRV, SRV(0, max(100 // len(places), 1), number, target)))

@@ -67,7 +67,8 @@ def endpoints(catalog: ServiceCatalog, backend: ServicePort, here: Standpoint) -
     port = _port(catalog, key, backend[2])
     if service is None or port is None:
         return frozenset()
-    zone, on_loopback = here.zone, ip_address(here.address).is_loopback
+    zone = here.zone
+    on_loopback = ip_address(here.address).is_loopback
     for version in here.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
         listed = endpoints_of(port, slices, here.node, zone=zone, offline=catalog.offline)
@@ -114,9 +115,12 @@ class Endpoints:
     ) -> Mapping[ServicePort, frozenset[Address]]:
         """Returns the endpoints of each backend."""
         before = self._known if here == self._here else {}
-        self._here, self._known, found = here, {}, {}
+        self._here = here
+        self._known = {}
+        found = {}
         for backend in backends:
-            key, port = meant(self._catalog, backend[:2], here.domain), backend[2]
+            key = meant(self._catalog, backend[:2], here.domain)
+            port = backend[2]
             self._known.setdefault(backend[:2], {})
             known = before.get(key, {}).get(port)
             found[backend] = endpoints(self._catalog, backend, here) if known is None else known

@@ -30,9 +30,12 @@ log = get_logger("agent.proxy")
 # Held connections, and released ones that are still open.
 _CONNECTIONS_MAX: Final = 2 * HELD_MAX
 # A HAProxy that is busy or reloads may take no connection for a moment.
-_CONNECT_TRIES, _CONNECT_PAUSE_S = 100, 0.02
+_CONNECT_TRIES = 100
+_CONNECT_PAUSE_S = 0.02
 # Source: HAProxy's "The PROXY protocol", 2.2. It is the command PROXY for TCP over IPv4, with no addresses.
-_SIGNATURE, _NO_ADDRESSES, _AUTHORITY = b"\r\n\r\n\0\r\nQUIT\n\x21\x11", bytes(12), 2
+_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n\x21\x11"
+_NO_ADDRESSES = bytes(12)
+_AUTHORITY = 2
 
 
 class RequestHolder:
@@ -64,7 +67,8 @@ class RequestHolder:
         for port, service in services.items():
             if port not in self._gates:
                 self._gates[port] = Gate(self._room, service, self._changed, waits_for_half_closed=False)
-            gate, endpoints = self._gates[port], wanted.endpoints.get(port, frozenset())
+            gate = self._gates[port]
+            endpoints = wanted.endpoints.get(port, frozenset())
             gate.follow(service in asleep and not endpoints, endpoints, wanted.sources)
             if gate.is_shut:
                 hidden[port] = frozenset[tuple[str, int]]()
@@ -107,7 +111,8 @@ class RequestHolder:
             self._gates.popitem()[1].close()
 
     def _close_sockets(self) -> None:
-        self._made_for, self._made_in = ({}, frozenset()), (0, 0)
+        self._made_for = ({}, frozenset())
+        self._made_in = (0, 0)
         while self._servers:
             self._servers.popitem()[1].close()
 

@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 log = get_logger("agent.proxy")
 
 # The longest pause between two steps, and the shortest while a pod starts.
-_TICK_S, _HASTE_S = 1.0, 0.004
+_TICK_S = 1.0
+_HASTE_S = 0.004
 # A failure is reported when it has lasted this long. A proxy that has died is back much sooner.
 _PATIENCE_S: Final = 5.0
 
@@ -125,7 +126,8 @@ class ProxyKeeper:
             while True:
                 async with self._working:
                     self._wake.clear()
-                    asked, pause = self._progress.asked, _TICK_S
+                    asked = self._progress.asked
+                    pause = _TICK_S
                     if await self._step():
                         self._progress.reach(asked)
                     else:
@@ -162,7 +164,8 @@ class ProxyKeeper:
         return (self._proxy, self._relay) if is_apart else (self._proxy,)
 
     async def _serve(self, program: Program) -> bool:
-        pods, setting = self._pods, self._setting(program)
+        pods = self._pods
+        setting = self._setting(program)
         if self._relay not in pods:
             await self._relay.stop(at_once=True)
         ready = [pod for pod in pods if await pod.keep(program, setting)]
@@ -204,7 +207,8 @@ class ProxyKeeper:
     async def _prepare(self, pod: ProxyPod) -> None:
         if not self.pieces:
             raise OSError("the node has no routes")
-        self._is_current, program = True, self._program
+        self._is_current = True
+        program = self._program
         if program is None or self._now() > self._found_at + _TICK_S:
             program = await self._find_program()
         setting = self._setting(program)
@@ -226,7 +230,9 @@ class ProxyKeeper:
         self._listening.end()
         self._stop_holding()
         self._endpoints.of((), self._here)
-        self._wanted, self._program, self._failing_since = Wanted(), None, None
+        self._wanted = Wanted()
+        self._program = None
+        self._failing_since = None
         self._tell(routes.ProxyReport())
 
     def _stop_holding(self) -> None:
@@ -254,11 +260,14 @@ class ProxyKeeper:
         return setting_of(self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods)
 
     async def _choose(self, *, is_bound: bool) -> Choice:
-        fronts, address = self.pieces.fronts.values(), self._context.node.address
+        fronts = self.pieces.fronts.values()
+        address = self._context.node.address
         return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
 
     def _want(self, pod: ProxyPod, choice: Choice) -> Wanted:
-        network, pieces, layout = self._network, self.pieces, self._network.pods.layout
+        network = self._network
+        pieces = self.pieces
+        layout = self._network.pods.layout
         nodes = () if layout else tuple(network.topology.nodes.values())
         avoided = frozenset(network.pods.rules.avoided)
         if (
@@ -289,7 +298,8 @@ class ProxyKeeper:
         if ports and self._sleeping is None:
             from orchestra_agent.edge.sleeping import SleepingRoutes
 
-            sleepers, folder = self._sleep.sleepers, self._proxy.folder
+            sleepers = self._sleep.sleepers
+            folder = self._proxy.folder
             self._sleeping = SleepingRoutes(sleepers, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:
             self._wanted = self._sleeping.want(self._wanted, ports)

@@ -54,7 +54,8 @@ class Listening:
         self, fronts: Collection[routes.Front], address: str, pods: Iterable[core.Pod], *, is_bound: bool
     ) -> Choice:
         """Returns where to serve the fronts. `is_bound` says that a proxy listens as `choice` says."""
-        before, now = self.choice, asyncio.get_running_loop().time()
+        before = self.choice
+        now = asyncio.get_running_loop().time()
         given = (list(fronts), address, _host_ports(pods, address))
         is_local = ip_address(address).is_loopback
         # On loopback, the node that serves localhost may have ended.

@@ -41,13 +41,19 @@ class Setting:
 def manifest(name: str, command: Sequence[str], folder: str, setting: Setting) -> core.Pod:
     """Returns the pod PROXY or RELAY. `folder` is the state folder of its HAProxy."""
     pod = core.Pod()
-    meta, spec = pod.metadata, pod.spec
+    meta = pod.metadata
+    spec = pod.spec
     meta.namespace, meta.name = "kube-system", proxy_name(name, setting.node)
-    meta.generation, meta.labels["app.kubernetes.io/name"] = 1, name
+    meta.generation = 1
+    meta.labels["app.kubernetes.io/name"] = name
     meta.annotations[SOURCE], meta.annotations[VERSION] = FROM_FILE, "{}.{}".format(*setting.program.version)
-    spec.nodeName, spec.os.name, spec.restartPolicy = setting.node, "linux", "Always"
-    spec.hostNetwork, spec.dnsPolicy = name == RELAY or not setting.sockets, "ClusterFirst"
-    spec.priorityClassName, spec.priority = "system-node-critical", _NODE_CRITICAL
+    spec.nodeName = setting.node
+    spec.os.name = "linux"
+    spec.restartPolicy = "Always"
+    spec.hostNetwork = name == RELAY or not setting.sockets
+    spec.dnsPolicy = "ClusterFirst"
+    spec.priorityClassName = "system-node-critical"
+    spec.priority = _NODE_CRITICAL
     spec.terminationGracePeriodSeconds = _GRACE_S
     spec.enableServiceLinks = spec.automountServiceAccountToken = False
     spec.tolerations.add(operator="Exists")

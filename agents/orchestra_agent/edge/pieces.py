@@ -36,7 +36,9 @@ class Pieces:
 
     def start_list(self) -> None:
         """Expects the initial list of a new session."""
-        self._listed, self.is_synced, self._is_pending = {}, False, False
+        self._listed = {}
+        self.is_synced = False
+        self._is_pending = False
 
     def handle(self, orders: wire.Orders) -> bool:
         """Carries out the orders about routes. Returns whether a piece has changed."""

@@ -25,7 +25,8 @@ _PROBE_S: Final = 1.0
 # For so long a HAProxy may be reading a large configuration, and its silence is no failure.
 _START_S: Final = 20.0
 # For so long a stopping pod may answer the requests that it has. HAProxy tells of their end only when asked.
-_LAST_ANSWERS_S, _FIRST_PAUSE_S = 1.0, 0.002
+_LAST_ANSWERS_S = 1.0
+_FIRST_PAUSE_S = 0.002
 
 
 class Server(Protocol):
@@ -90,7 +91,8 @@ class ProxyPod:
     @property
     def program(self) -> Program | None:
         """The program that runs in the pod, or None if none does."""
-        if (worker := self.worker) is None or not worker.state.mains[0].runs:
+        worker = self.worker
+        if worker is None or not worker.state.mains[0].runs:
             return None
         return Program((worker.pod.spec.containers[0].command[0],), manifest.version_of(worker.pod))
 
@@ -118,7 +120,8 @@ class ProxyPod:
 
     async def keep(self, program: Program, setting: manifest.Setting) -> bool:
         """Takes a step towards a pod that runs. Returns whether HAProxy takes changes. Raises: OSError."""
-        wanted, worker = self.use(program, setting), self.worker
+        wanted = self.use(program, setting)
+        worker = self.worker
         if worker is None:
             self._start(manifest.instance(wanted, os.urandom(6).hex()))
             return False
@@ -138,7 +141,9 @@ class ProxyPod:
 
     async def stop(self, *, at_once: bool = False) -> None:
         """Ends the pod. Unless `at_once`, HAProxy first answers the requests that it has."""
-        self._server, self._applied, self.refused = None, None, {}
+        self._server = None
+        self._applied = None
+        self.refused = {}
         if (worker := self.worker) is None:
             return
         state = worker.state
@@ -199,13 +204,16 @@ class ProxyPod:
         self.folder.symlink_to(f"{root}{worker.directory.volume(manifest.STATE).absolute()}")
         # The pod may still have an older program than the machine.
         version = min(program.version, manifest.version_of(worker.pod))
-        self._server, self._applied = self._make_server(self.folder, program.command, version), None
+        self._server = self._make_server(self.folder, program.command, version)
+        self._applied = None
 
     async def _probe(self, worker: PodWorker) -> bool:
         """Asks HAProxy whether it serves, unless it has just said so, and tells the pod's state machine."""
-        container, now = worker.state.mains[0], asyncio.get_running_loop().time()
+        container = worker.state.mains[0]
+        now = asyncio.get_running_loop().time()
         run = (worker.uid, container.run)
-        has_answered, is_due = run == self._answered, now >= self._probed_at + _PROBE_S * 0.9
+        has_answered = run == self._answered
+        is_due = now >= self._probed_at + _PROBE_S * 0.9
         if has_answered and container.ready and not is_due and self._applied is not None:
             return True
         try:
@@ -216,7 +224,8 @@ class ProxyPod:
         if serves:
             self._answered = run
         if serves or (is_due and (has_answered or now > self._begun_at + _START_S)):
-            self._probed_at, silent = now, "" if serves else "HAProxy does not answer"
+            self._probed_at = now
+            silent = "" if serves else "HAProxy does not answer"
             has_no_port = self._applied is not None and not self._applied.listeners
             unready = silent or "HAProxy can listen on none of its ports" * has_no_port
             for probe, why in ((Probe.READINESS, unready), (Probe.LIVENESS, silent)):

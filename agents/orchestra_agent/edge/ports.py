@@ -24,11 +24,13 @@ from orchestra_agent.services.sockets import bind_error, hold_name
 EVERYWHERE: Final = ("0.0.0.0", "::")
 _LOCALHOST: Final = ("127.0.0.1", "::1")
 # 80 becomes 8080, and 443 becomes 8443.
-_PRIVILEGED, _SHIFT = 1024, 8000
+_PRIVILEGED = 1024
+_SHIFT = 8000
 _SUBSTITUTES_MAX: Final = 50
 # A port has to stay free this long, because its program may only be restarting.
 _FREE_FOR_S: Final = 1.5
-_TURN_TRIES, _TURN_PAUSE_S = 500, 0.002
+_TURN_TRIES = 500
+_TURN_PAUSE_S = 0.002
 _OTHER_CLUSTER: Final = "another cluster on this machine has it"
 
 
@@ -95,8 +97,10 @@ class Ports:
             each: at for each, at in self._had.items() if is_bound and self._now() < at + _FREE_FOR_S
         }
         self._had |= dict.fromkeys(self._held, self._now())
-        self._host_ports, self._used = host_ports, {}
-        choice, own_ports = Choice(), set(map(self.own_port, fronts))
+        self._host_ports = host_ports
+        self._used = {}
+        choice = Choice()
+        own_ports = set(map(self.own_port, fronts))
         with _turn() if ip_address(address).is_loopback else contextlib.nullcontext():
             # A front that is served keeps its port.
             for front in sorted(fronts, key=lambda each: (each.name not in before.listening, each.name)):
@@ -114,7 +118,9 @@ class Ports:
     def _place(
         self, front: routes.Front, before: Collection[Address], own_ports: Collection[int], choice: Choice
     ) -> None:
-        own, found, why = self.own_port(front), [], ""
+        own = self.own_port(front)
+        found = []
+        why = ""
         is_movable = not front.target_port and front.port not in self._flagged
         first = own + _SHIFT if own < _PRIVILEGED else own + 1
         others = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()

@@ -25,7 +25,8 @@ class Progress:
 
     def reach(self, count: int) -> None:
         """Notes that the proxy follows the changes up to an earlier value of `asked`."""
-        self._done, self._is_slow = count, False
+        self._done = count
+        self._is_slow = False
         self._advanced.set()
         self._advanced = asyncio.Event()
 

@@ -10,7 +10,8 @@ from orchestra_agent.rootless import ids
 
 def setting_of(node: str, program: Program, folder: Path, is_isolated: bool, *, has_relay: bool) -> Setting:
     """Returns what the pods' manifests depend on. `folder` is the proxy's, in the agent's data directory."""
-    shown, is_root = _folders_of(program), not ids.machine_user()
+    shown = _folders_of(program)
+    is_root = not ids.machine_user()
     entered = shown if is_isolated else [each for path in (*shown, folder) for each in (path, *path.parents)]
     has_user = (is_root or ids.own.count > USER) and all(map(_is_open, entered))
     sockets = str(folder / "sockets") if has_relay else ""
@@ -20,7 +21,8 @@ def setting_of(node: str, program: Program, folder: Path, is_isolated: bool, *, 
 def _folders_of(program: Program) -> list[Path]:
     if not program.folder:
         return []
-    top, own = Path(program.folder), Path(program.command[0]).parent
+    top = Path(program.folder)
+    own = Path(program.command[0]).parent
     if own.parent != top:
         return [top]
     # This is a prefix, which may be a user's home.

@@ -21,7 +21,9 @@ log = get_logger("agent.proxy")
 
 # HAProxy does not say when a request has ended, so its counters are read while an application runs. The pause
 # is this long, and longer where that would take more than a hundredth of the time.
-_PAUSE_S, _PAUSE_FACTOR, _PAUSE_S_MAX = 1.0, 100, 30.0
+_PAUSE_S = 1.0
+_PAUSE_FACTOR = 100
+_PAUSE_S_MAX = 30.0
 
 
 class SleepingRoutes:
@@ -74,7 +76,8 @@ class SleepingRoutes:
         routed = set(_named(self._watched).values()).intersection(services)
         if routed and not await self._read():
             return dict.fromkeys(routed, 0)
-        now, used_at = self._now(), self._use.used_at
+        now = self._now()
+        used_at = self._use.used_at
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
 
     def _wake(self, service: str) -> None:

@@ -31,7 +31,8 @@ class Use:
             totals[service] += total
             if current:
                 busy.add(service)
-        before, used_at = self._readings, self.used_at
+        before = self._readings
+        used_at = self.used_at
         self._readings = {each: (counters.reloads, total, each in busy) for each, total in totals.items()}
         self.used_at = {
             each: used_at[each] if before.get(each) == reading and each not in busy else now

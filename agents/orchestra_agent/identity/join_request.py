@@ -36,7 +36,9 @@ def _public_key(files: IdentityFiles) -> bytes:
 
 
 def _join(order: JoinOrder) -> None:
-    files, tls, metadata = IdentityFiles(Path(order.data_dir)), None, []
+    files = IdentityFiles(Path(order.data_dir))
+    tls = None
+    metadata = []
     if order.join_string:
         from orchestra.security.pki.certificates import pinned_authority
 

@@ -81,8 +81,10 @@ class NodeIdentity:
                 client_context(tls)
         except (FileNotFoundError, IsADirectoryError, NotADirectoryError, ValueError, UsageError) as error:
             move_aside(self.files.folder, str(error))
-            state, tls = State(), None
-        self.state, self.tls = state, tls
+            state = State()
+            tls = None
+        self.state = state
+        self.tls = tls
 
     @property
     def masters(self) -> list[str]:
@@ -155,7 +157,8 @@ class NodeIdentity:
         """Why it has failed, or ""."""
         if self._failed:
             await asyncio.sleep(self._backoff.next_ms() / 1000)
-        settings, join = self._settings, self._settings.join
+        settings = self._settings
+        join = self._settings.join
         only_own = self.tls is not None and join is None
         order = JoinOrder(
             str(settings.data_dir), settings.name, master, join.text() if join else "", self._by, only_own
@@ -208,9 +211,11 @@ class NodeIdentity:
 
     async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
         """Follows the masters' authorities on the connection of each session. Endless."""
-        registration, backoff = session.registration, Backoff(*_RENEW_MS)
+        registration = session.registration
+        backoff = Backoff(*_RENEW_MS)
         while True:
-            seen, pause_s = registration.version, None
+            seen = registration.version
+            pause_s = None
             if session.connected and registration.master in self._channels:
                 try:
                     await self._follow(session, renew_tokens)

@@ -120,7 +120,8 @@ class PodTokens:
         async with self._working:
             if identity is None or identity.tls is None or self not in self._node.pods:
                 return
-            state, began_ns = identity.state, boot_time_ns()
+            state = identity.state
+            began_ns = boot_time_ns()
             if state == self._made_for and began_ns < self._due_ns:
                 return
             try:
@@ -129,7 +130,8 @@ class PodTokens:
                 why = error.cause if isinstance(error, CallError) else str(error)
                 if why != self._why and (not isinstance(error, CallError) or error.code is Code.NOT_FOUND):
                     self._warn(f"the pod has no token of its ServiceAccount: {why}")
-                self._why, self._made_for = why, None
+                self._why = why
+                self._made_for = None
                 self._due_ns = boot_time_ns() + self._backoff.next_ms() * NS_PER_MS
             else:
                 self._backoff.reset()
@@ -149,7 +151,8 @@ class PodTokens:
             if token:
                 self._provide(identity, tls, token)
             else:
-                self._is_automatic, self.folder = False, None
+                self._is_automatic = False
+                self.folder = None
         for wanted in projected_tokens(self._pod):
             seconds = max(wanted.expirationSeconds or TOKEN_SECONDS, TOKEN_SECONDS_MIN)
             answer = await self._ask(
@@ -182,7 +185,8 @@ class PodTokens:
             pod_account.SERVER: self._masters(identity.state.masters).encode(),
             pod_account.TOKEN: token,
         }
-        folder, own = Path(self._path), Path(self._path, pod_account.TOKEN)
+        folder = Path(self._path)
+        own = Path(self._path, pod_account.TOKEN)
         # A pod of version 0.4.0 keeps its plain files.
         if self._is_like_kubelet and (own.is_symlink() or not own.exists()):
             files = {name: File(text, _FILE_MODE) for name, text in texts.items()}

@@ -41,7 +41,8 @@ class BlobServer:
     """
 
     def __init__(self, folder: Path, address: str, tls: Callable[[], Tls | None]) -> None:
-        self._folder, self._tls = folder, tls
+        self._folder = folder
+        self._tls = tls
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         self._listener = socket.create_server((address, 0), family=family)
         self._listener.setblocking(False)

@@ -43,10 +43,12 @@ async def run_command(
 
 
 async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
-    holder, newest = f"pull/{os.urandom(8).hex()}", pb.PullProgress()
+    holder = f"pull/{os.urandom(8).hex()}"
+    newest = pb.PullProgress()
 
     def progress(arrived: int, total: int) -> None:
-        newest.arrived_bytes, newest.total_bytes = arrived, total
+        newest.arrived_bytes = arrived
+        newest.total_bytes = total
 
     pulling = asyncio.create_task(images.ensure(request.image, "Always", request.secrets, holder, progress))
     try:

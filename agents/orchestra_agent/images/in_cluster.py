@@ -45,7 +45,8 @@ class ClusterImages(NodeImages):
             settings.data_dir, settings.registries, lambda: (session.masters, identity.tls_files())
         )
         self.eviction = settings.eviction
-        self._session, self._identity = session, identity
+        self._session = session
+        self._identity = identity
         self._server: BlobServer | None = None
         self._is_closed = False
         self.peers = self._find_peers
@@ -74,7 +75,9 @@ class ClusterImages(NodeImages):
         self._listen(address if shared and not self._is_closed else "")
         if self._server is not None:
             report.shared.extend(shared)
-            report.address, report.port, report.secret = address, self._server.port, self._server.secret
+            report.address = address
+            report.port = self._server.port
+            report.secret = self._server.secret
             report.tls = self._identity.tls is not None
         return report
 

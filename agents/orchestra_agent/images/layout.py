@@ -27,11 +27,15 @@ class Layout:
     def __init__(self, root: Path) -> None:
         self.root = root
         # `layers` has a folder for each diff id. `records` and `flat` have one for each image.
-        self.layers, self.records, self.flat = root / "layers", root / "records", root / "flat"
+        self.layers = root / "layers"
+        self.records = root / "records"
+        self.flat = root / "flat"
         # `blobs` has the compressed layers that are served to other nodes. `partial` has unfinished
         # downloads.
-        self.blobs, self.partial = root / "blobs/sha256", root / "partial"
-        self.staging, self.trash = root / "staging", root / "trash"
+        self.blobs = root / "blobs/sha256"
+        self.partial = root / "partial"
+        self.staging = root / "staging"
+        self.trash = root / "trash"
         self._boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
 
     def create(self) -> None:

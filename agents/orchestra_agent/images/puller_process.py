@@ -53,7 +53,8 @@ class PullerProcess:
     """
 
     def __init__(self, root: Path, thresholds: Callable[[], Sequence[int]]) -> None:
-        self._root, self._thresholds = root, thresholds
+        self._root = root
+        self._thresholds = thresholds
         self._process: asyncio.subprocess.Process | None = None
         self._starting = asyncio.Lock()
         self._readers: set[asyncio.Task[None]] = set()

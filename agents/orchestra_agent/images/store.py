@@ -44,7 +44,9 @@ class _Pull:
     def __init__(
         self, number: int, reference: Reference, secrets: Sequence[bytes], known: Record | None
     ) -> None:
-        self.number, self.reference, self.secrets = number, reference, tuple(secrets)
+        self.number = number
+        self.reference = reference
+        self.secrets = tuple(secrets)
         self.known_id = known.image.id if known else ""
         self.callers: list[Progress] = []
         # The files and folders that must not be removed while the pull runs.
@@ -68,7 +70,8 @@ class NodeImages:
         # layers by digest.
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
         self._layout = Layout(data_dir.resolve() / "images")
-        self.registries, self._masters = registries, masters
+        self.registries = registries
+        self._masters = masters
         # The node's eviction thresholds, of which images stay clear.
         self.eviction: Mapping[Signal, str] = {}
         # Whether the node fetches only pushed folders, because it has no namespaces for other images.
@@ -85,7 +88,8 @@ class NodeImages:
         self._forgotten: dict[str, int] = {}
         self._subscribers: list[Callable[[], None]] = []
         self._unsaved: set[Record] = set()
-        self._saving, self._tidying = asyncio.Lock(), asyncio.Lock()
+        self._saving = asyncio.Lock()
+        self._tidying = asyncio.Lock()
         self._is_untidy = asyncio.Event()
         self._tidier: asyncio.Task[None] | None = None
 
@@ -135,7 +139,8 @@ class NodeImages:
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         lack = "is not present"
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
-            record, lack = None, "was pulled with a secret that this pod lacks, and cannot be used"
+            record = None
+            lack = "was pulled with a secret that this pod lacks, and cannot be used"
         if policy == "Never":
             if record is None:
                 raise ImageFailure(

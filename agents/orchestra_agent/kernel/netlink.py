@@ -27,8 +27,10 @@ CREATE: Final = 0x600
 CREATE_OR_REPLACE: Final = 0x500
 NESTED: Final = 0x8000
 
-_REQUEST, _ACK = 1, 4
-_ERROR, _DONE = 2, 3
+_REQUEST = 1
+_ACK = 4
+_ERROR = 2
+_DONE = 3
 _TYPE_MASK: Final = 0x3FFF
 _HEADER: Final = struct.Struct("=IHHII")
 _ATTRIBUTE: Final = struct.Struct("=HH")
@@ -41,8 +43,11 @@ _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
 # How long a read waits. This option takes two longs, also where a 32-bit system has longer times.
 _SO_RCVTIMEO_OLD: Final = 20
 _ANSWER_TIME: Final = struct.pack("@ll", 5, 0)
-_SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _OVERHEAD_BYTES = 32, 33, 32
-_SOL_NETLINK, _NO_ENOBUFS = 270, 5
+_SO_SNDBUFFORCE = 32
+_SO_RCVBUFFORCE = 33
+_OVERHEAD_BYTES = 32
+_SOL_NETLINK = 270
+_NO_ENOBUFS = 5
 
 # The type of a message, its flags and its body.
 Request = tuple[int, int, bytes]
@@ -158,7 +163,8 @@ class Netlink:
 
     def _read(self) -> Iterator[bytes]:
         while True:
-            data, at = self._socket.recv(_READ_BYTES), 0
+            data = self._socket.recv(_READ_BYTES)
+            at = 0
             while at < len(data):
                 size, kind, _, sequence, _ = _HEADER.unpack_from(data, at)
                 body, at = data[at + _HEADER.size : at + size], at + size + -size % 4

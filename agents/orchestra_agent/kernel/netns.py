@@ -16,7 +16,8 @@ from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: netdevice(7).
-_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 1
 
 P = ParamSpec("P")
 T = TypeVar("T")

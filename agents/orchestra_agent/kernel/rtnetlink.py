@@ -30,29 +30,72 @@ LINK_CHANGES: Final = 1
 # These three, and the changes of neighbours and of forwarding.
 ALL_CHANGES: Final = LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES | 4 | 0x800000 | 0x1000000
 # Kinds of routes, and tables.
-UNICAST, LOCAL, BLACKHOLE = 1, 2, 6
-MAIN_TABLE, LOCAL_TABLE = 254, 255
+UNICAST = 1
+LOCAL = 2
+BLACKHOLE = 6
+MAIN_TABLE = 254
+LOCAL_TABLE = 255
 # Marks the routes that agents make: `ip route show proto 79`.
 OUR_PROTOCOL: Final = 79
 
-_NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR = 16, 17, 18, 19, 20
-_NEWROUTE, _DELROUTE, _GETROUTE, _NEWNEIGH, _DELNEIGH = 24, 25, 26, 28, 29
-_GETNEIGH, _GETNETCONF, _NETCONF_IFINDEX, _NETCONF_FORWARDING = 30, 82, 1, 2
-_RTA_METRICS, _RTAX_LOCK, _RTAX_MTU = 8, 1, 2
-_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
-_INFO_KIND, _INFO_DATA, _VETH_PEER = 1, 2, 1
-_VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PORT, _VXLAN_LOCAL6 = 1, 4, 7, 15, 17
+_NEWLINK = 16
+_DELLINK = 17
+_GETLINK = 18
+_SETLINK = 19
+_NEWADDR = 20
+_NEWROUTE = 24
+_DELROUTE = 25
+_GETROUTE = 26
+_NEWNEIGH = 28
+_DELNEIGH = 29
+_GETNEIGH = 30
+_GETNETCONF = 82
+_NETCONF_IFINDEX = 1
+_NETCONF_FORWARDING = 2
+_RTA_METRICS = 8
+_RTAX_LOCK = 1
+_RTAX_MTU = 2
+_IFLA_ADDRESS = 1
+_IFLA_IFNAME = 3
+_IFLA_MTU = 4
+_IFLA_LINKINFO = 18
+_IFLA_IFALIAS = 20
+_IFLA_NET_NS_FD = 28
+_INFO_KIND = 1
+_INFO_DATA = 2
+_VETH_PEER = 1
+_VXLAN_ID = 1
+_VXLAN_LOCAL = 4
+_VXLAN_LEARNING = 7
+_VXLAN_PORT = 15
+_VXLAN_LOCAL6 = 17
 _VXLAN_PORT_RANGE = 10
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_PREFSRC = 1, 4, 5, 6, 7
-_NDA_DST, _NDA_LLADDR, _NDA_VNI = 1, 2, 7
-_IFA_LOCAL, _IFA_F_NODAD = 2, 2
-_DELADDR, _GETADDR = 21, 22
-_IFA_ADDRESS, _IFA_CACHEINFO, _IFA_FLAGS = 1, 6, 8
-_IFA_F_DEPRECATED, _IFA_F_PERMANENT, _IFA_F_NOPREFIXROUTE = 0x20, 0x80, 0x200
+_RTA_DST = 1
+_RTA_OIF = 4
+_RTA_GATEWAY = 5
+_RTA_PRIORITY = 6
+_RTA_PREFSRC = 7
+_NDA_DST = 1
+_NDA_LLADDR = 2
+_NDA_VNI = 7
+_IFA_LOCAL = 2
+_IFA_F_NODAD = 2
+_DELADDR = 21
+_GETADDR = 22
+_IFA_ADDRESS = 1
+_IFA_CACHEINFO = 6
+_IFA_FLAGS = 8
+_IFA_F_DEPRECATED = 0x20
+_IFA_F_PERMANENT = 0x80
+_IFA_F_NOPREFIXROUTE = 0x200
 _NETLINK_HEADER_BYTES: Final = 16
-_IFF_UP, _IFF_NOARP, _ARPHRD_ETHER = 1, 0x80, 1
-_SCOPE_LINK, _RTNH_F_ONLINK = 253, 4
-_NUD_PERMANENT, _NTF_SELF = 0x80, 2
+_IFF_UP = 1
+_IFF_NOARP = 0x80
+_ARPHRD_ETHER = 1
+_SCOPE_LINK = 253
+_RTNH_F_ONLINK = 4
+_NUD_PERMANENT = 0x80
+_NTF_SELF = 2
 
 _LINK: Final = struct.Struct("=xxHiII")
 _ADDRESS: Final = struct.Struct("=BBBxI")
@@ -241,7 +284,8 @@ class Rtnetlink(Netlink):
     def routes(self) -> list[Route]:
         """The routes of all tables."""
         bodies = self.answers(_GETROUTE, bytes(_ROUTE.size), DUMP)
-        known, families = Rtnetlink._last_routes, (socket.AF_INET, socket.AF_INET6)
+        known = Rtnetlink._last_routes
+        families = (socket.AF_INET, socket.AF_INET6)
         found = {body: known.get(body) or _route(body) for body in bodies if body[0] in families}
         Rtnetlink._last_routes = found
         return list(found.values())

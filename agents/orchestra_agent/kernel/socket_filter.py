@@ -11,9 +11,14 @@ from typing import Final
 
 # One instruction of classic BPF: (operation, jump if true, jump if false, value).
 Step = tuple[int, int, int, int]
-LOAD_BYTE, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0x30, 0x28, 0x15, 0x06
+LOAD_BYTE = 0x30
+LOAD_HALF = 0x28
+JUMP_IF_EQUAL = 0x15
+RETURN = 0x06
 # The first two set the offset from which the third one counts.
-SET_PAYLOAD, FIND_IPV4_PAYLOAD, LOAD_PAYLOAD_HALF = 0x01, 0xB1, 0x48
+SET_PAYLOAD = 0x01
+FIND_IPV4_PAYLOAD = 0xB1
+LOAD_PAYLOAD_HALF = 0x48
 _SO_ATTACH_FILTER: Final = 26
 
 

@@ -146,5 +146,6 @@ def addresses_in(status: core.PodStatus) -> tuple[str, ...]:
 
 
 def _read_termination(status: core.ContainerStateTerminated, run: int) -> Termination:
-    started, finished = ns_of(status.startedAt), ns_of(status.finishedAt)
+    started = ns_of(status.startedAt)
+    finished = ns_of(status.finishedAt)
     return Termination(status.exitCode, status.signal, status.reason, status.message, started, finished, run)

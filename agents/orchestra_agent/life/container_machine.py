@@ -78,18 +78,22 @@ class ContainerMachine:
         c.started_ns = 0
         c.ready = c.started_up = c.post_started = c.must_restart = False
         c.results.clear()
-        c.image, c.image_signal = "", 0
+        c.image = ""
+        c.image_signal = 0
         c.message = c.message if c.config_refused else ""
         target = self._pod.container(c.plan.target) if c.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.runs else ""
         self._out.append(Start(c.plan.name, c.run, target_run))
 
     def _pulling(self, c: ContainerState, event: Pulling, now: Moment) -> None:
-        c.message, c.config_refused = event.message, False
+        c.message = event.message
+        c.config_refused = False
         self._out.append(Report())
 
     def _images_ready(self, c: ContainerState, event: ImagesReady, now: Moment) -> None:
-        c.image, c.image_ids, c.image_signal = event.image, event.image_ids, event.image_signal
+        c.image = event.image
+        c.image_ids = event.image_ids
+        c.image_signal = event.image_signal
         c.pull_backoff_ns = 0
 
     def _started(self, c: ContainerState, event: Started, now: Moment) -> None:
@@ -171,7 +175,9 @@ class ContainerMachine:
     def _try_again(self, c: ContainerState, reason: str, message: str, wait_ns: int, now: Moment) -> None:
         """Retries whatever the restart policy, and counts no restart: nothing ran."""
         c.run -= 1
-        c.reason, c.message, c.config_refused = reason, message, True
+        c.reason = reason
+        c.message = message
+        c.config_refused = True
         if self._pod.stage in (Stage.RUNNING, Stage.DRAINING):
             self._start_later(c, now, wait_ns)
         else:
@@ -192,7 +198,8 @@ class ContainerMachine:
         self._end(c, ended, now)
 
     def _end(self, c: ContainerState, ended: Termination, now: Moment) -> None:
-        must_restart, anew = c.must_restart, c.anew
+        must_restart = c.must_restart
+        anew = c.anew
         c.config_refused = c.must_restart = c.anew = c.ready = c.started_up = False
         if c.current is not None:
             c.last = c.current

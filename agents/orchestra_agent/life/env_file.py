@@ -23,7 +23,8 @@ def env_file_value(text: str, key: str) -> str | None:
                 opening = text.index("='", at) + 1
                 closing = text.find("'", opening + 1)
                 closing = len(text) if closing < 0 else closing
-                value, end = text[opening + 1 : closing], max(end, closing)
+                value = text[opening + 1 : closing]
+                end = max(end, closing)
                 end = text.find("\n", end)
                 end = len(text) if end < 0 else end
             if name == key:

@@ -211,9 +211,11 @@ def _env_from(source: core.EnvFromSource, configs: Lookup) -> dict[str, str]:
     """The variables of an envFrom entry: all keys of a ConfigMap or Secret."""
     reference: core.ConfigMapEnvSource | core.SecretEnvSource
     if source.HasField("configMapRef"):
-        kind, reference = CONFIG_MAP, source.configMapRef
+        kind = CONFIG_MAP
+        reference = source.configMapRef
     else:
-        kind, reference = SECRET, source.secretRef
+        kind = SECRET
+        reference = source.secretRef
     found = configs(kind, reference.localObjectReference.name)
     if found is None:
         if reference.optional:

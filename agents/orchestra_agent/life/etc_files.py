@@ -90,7 +90,8 @@ def parse_resolv_conf(text: str) -> ResolvConf:
 
 def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
     """What the pod's dnsPolicy gives, with its dnsConfig added."""
-    base, config = _of_policy(pod, parse_resolv_conf(node_resolv_conf), dns), pod.spec.dnsConfig
+    base = _of_policy(pod, parse_resolv_conf(node_resolv_conf), dns)
+    config = pod.spec.dnsConfig
     servers = _unique([*base.servers, *filter(is_word, config.nameservers)])[:NAMESERVERS_MAX]
     searches = _unique([*base.searches, *filter(is_word, config.searches)])[:SEARCHES_MAX]
     searches = [domain for domain in searches if len(domain) <= DOMAIN_MAX]

@@ -178,7 +178,8 @@ class PodMachine:
 
     def _start_next(self, now: Moment) -> None:
         """Starts ephemeral containers at once, init containers one by one, then the others."""
-        pod, start = self.state, self._containers.start
+        pod = self.state
+        start = self._containers.start
         for c in pod.ephemerals:
             if c.phase is Phase.WAITING:
                 start(c, now)

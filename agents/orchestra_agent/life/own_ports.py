@@ -26,7 +26,8 @@ def own_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     for container in containers:
         ports = found[container.name] = []
         for port in container.ports:
-            protocol, name = port.protocol or "TCP", container.name
+            protocol = port.protocol or "TCP"
+            name = container.name
             number = told_port(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)

@@ -121,7 +121,8 @@ def _rule(rule: core.ContainerRestartRule) -> RestartRule:
 
 def ephemeral_plan(container: core.EphemeralContainer) -> ContainerPlan:
     """An ephemeral container runs once, without probes."""
-    name, target = container.ephemeralContainerCommon.name, container.targetContainerName
+    name = container.ephemeralContainerCommon.name
+    target = container.targetContainerName
     return ContainerPlan(name, "Never", ephemeral=True, target=target)
 
 
@@ -165,7 +166,8 @@ def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
     has_grace = spec.HasField("terminationGracePeriodSeconds")
     mains = tuple(_container(c, policy, init=False) for c in spec.containers)
     if is_proxy(pod):
-        backoff, mains = _PROXY_BACKOFF, tuple(replace(each, probes=_PROXY_PROBES) for each in mains)
+        backoff = _PROXY_BACKOFF
+        mains = tuple(replace(each, probes=_PROXY_PROBES) for each in mains)
     return PodPlan(
         f"{pod.metadata.name}_{pod.metadata.namespace}({pod.metadata.uid})",
         mains,

@@ -110,9 +110,11 @@ def with_amounts(pod: core.Pod, state: PodState, *, applied: bool = False) -> co
 
 def refusal(wanted: core.Pod, allocated: core.Pod, node: NodeResources) -> Refusal | None:
     """Why a resize is not possible now, or None. Requests for less are never refused."""
-    before, after = pod_amounts(allocated.spec), pod_amounts(wanted.spec)
+    before = pod_amounts(allocated.spec)
+    after = pod_amounts(wanted.spec)
     for name in _RESIZABLE:
-        requested, capacity = after.get(name, 0), node.allocatable.get(name)
+        requested = after.get(name, 0)
+        capacity = node.allocatable.get(name)
         if capacity is None or requested <= before.get(name, 0):
             continue
         if requested > capacity:
@@ -133,7 +135,8 @@ def admission_failure(pod: core.Pod, node: NodeResources) -> tuple[str, str] | N
     Source: Kubernetes' pkg/kubelet/lifecycle (InsufficientResourceError).
     """
     for name, requested in sorted({"pods": 1, **pod_amounts(pod.spec)}.items()):
-        used, capacity = node.used.get(name, 0), node.allocatable.get(name)
+        used = node.used.get(name, 0)
+        capacity = node.allocatable.get(name)
         if capacity is not None and requested and requested + used > capacity:
             details = f"{name}, requested: {requested}, used: {used}, capacity: {capacity}"
             return f"OutOf{name}", f"Pod was rejected: Node didn't have enough resource: {details}"
@@ -167,7 +170,8 @@ def running_changes(state: PodState, pod: core.Pod) -> tuple[list[ContainerState
     They make room for the others, and only they can
     be refused.
     """
-    in_place, restarting = [], []
+    in_place = []
+    restarting = []
     for c in state.containers:
         if c.phase is not Phase.RUNNING or c.applied == c.allocated:
             continue

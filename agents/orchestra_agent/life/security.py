@@ -15,7 +15,8 @@ from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
-RUNTIME_DEFAULT, UNCONFINED = "default", ""
+RUNTIME_DEFAULT = "default"
+UNCONFINED = ""
 
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
 # containerd's default set without MKNOD, which only images get.
@@ -55,7 +56,8 @@ def security_of(
     agent_user: the user id that it has by default. image_user: USER of its image, which takes root.
     of_image: whether its root is the image's, and not the node's files.
     """
-    own, shared = container.securityContext, pod.spec.securityContext
+    own = container.securityContext
+    shared = pod.spec.securityContext
     user = _either(own, shared, "runAsUser")
     group = _either(own, shared, "runAsGroup")
     image_user = "" if agent_user or user is not None else image_user
@@ -116,7 +118,8 @@ def _capabilities(wanted: core.Capabilities, of_image: bool) -> int:
     """Applies `add` and `drop` to the default set. Raises: SecurityFailure."""
     add, drop = ([capability(name) for name in names] for names in (wanted.add, wanted.drop))
     if not of_image:
-        added, dropped = capability_mask(wanted.add), capability_mask(wanted.drop)
+        added = capability_mask(wanted.add)
+        dropped = capability_mask(wanted.drop)
         # "drop ALL, add X" means X alone.
         return added if "ALL" in drop else (DEFAULT_CAPABILITIES | added) & ~dropped
     kept = 0 if "ALL" in drop else ALL_CAPABILITIES if "ALL" in add else IMAGE_CAPABILITIES

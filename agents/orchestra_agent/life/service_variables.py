@@ -55,7 +55,8 @@ def _first(services: Iterable[core.Service]) -> list[core.Service]:
 
 def _variables(service: core.Service, host: str, ports: list[tuple[core.ServicePort, int]]) -> dict[str, str]:
     """Returns the variables of one Service. `ports` pairs each port with the number at which it answers."""
-    name, found = variable_name("", service.metadata.name), {}
+    name = variable_name("", service.metadata.name)
+    found = {}
     for port, number in ports:
         protocol = port.protocol or "TCP"
         url = f"{protocol.lower()}://{host_port(host, number)}"

@@ -128,7 +128,8 @@ def _container(
         shown = found.volumeMounts.add(name=mount.name, mountPath=mount.mountPath)
         if mount.readOnly:
             is_recursive = mount.recursiveReadOnly in ("Enabled", "IfPossible")
-            shown.readOnly, shown.recursiveReadOnly = True, "Enabled" if is_recursive else "Disabled"
+            shown.readOnly = True
+            shown.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
         entry = found.ports.add(
             containerPort=port.container_port,

@@ -53,7 +53,8 @@ class Masters:
         self.lost = ""
         self._rng = rng
         # Whether the cluster is large, and the keep-alive for its size, as a leader has said last.
-        self.is_large, self.keepalive = False, AGENT_KEEPALIVE
+        self.is_large = False
+        self.keepalive = AGENT_KEEPALIVE
         # Whether the agent has neither had a session nor chosen a master.
         self.may_choose = True
         self._stays = self._herd_seconds = 0
@@ -95,7 +96,8 @@ class Masters:
 
     def follow_pace(self, pace: wire.Pace) -> None:
         """Takes the settings of a large cluster, or with an empty message those of a small one."""
-        self.is_large, self.keepalive = pace.ping_interval_ms > 0 < pace.ping_timeout_ms, AGENT_KEEPALIVE
+        self.is_large = pace.ping_interval_ms > 0 < pace.ping_timeout_ms
+        self.keepalive = AGENT_KEEPALIVE
         if self.is_large:
             self.keepalive = AGENT_KEEPALIVE._replace(
                 interval_ms=pace.ping_interval_ms, timeout_ms=pace.ping_timeout_ms
@@ -111,15 +113,18 @@ class Masters:
         """A stream has ended on a held connection. Returns the milliseconds to wait, or None to leave it."""
         self._stays = 0 if synced else self._stays + 1
         if self._stays > _STAYS_MAX:
-            self._stays, self._next = 0, ""
+            self._stays = 0
+            self._next = ""
             return None
         self._next = address
         return 0 if synced else self._no_answer.next_ms()
 
     def leave(self, address: str, other: str) -> None:
         """The session moves from one master to another, which has answered."""
-        self.lost, self._may_be_slow = self._relayed_to or address, False
-        self._reached, self._named = other, False
+        self.lost = self._relayed_to or address
+        self._may_be_slow = False
+        self._reached = other
+        self._named = False
 
     def take(self) -> str:
         """The address to dial now."""
@@ -177,7 +182,8 @@ class Masters:
         self._reached = address
         if self._named and address != self._taken:
             # So that the master that answered does not redirect back there.
-            self.lost, self._may_be_slow = self._taken, self._hops > 0
+            self.lost = self._taken
+            self._may_be_slow = self._hops > 0
 
     def welcomed(self, addresses: Sequence[str]) -> None:
         """A master has accepted the agent. addresses: of all masters."""
@@ -192,7 +198,9 @@ class Masters:
 
     def accepted(self, address: str, relayed_to: str) -> None:
         """A session has begun at an address. relayed_to: the leader, if that master only relays it."""
-        self._relayed_to, self._next, self.may_choose = relayed_to, "", False
+        self._relayed_to = relayed_to
+        self._next = ""
+        self.may_choose = False
         self.missed.discard(address)
         if relayed_to:
             self.missed.add(relayed_to)
@@ -238,7 +246,8 @@ class Masters:
     def failed(self, address: str) -> int:
         """A master has answered and then failed. Returns the milliseconds to wait."""
         if self._named and self._hops <= _HOPS_MAX and self.are_several:
-            self.lost, self._may_be_slow = address, False
+            self.lost = address
+            self._may_be_slow = False
             return 0
         self._failures += 1
         # Each master once without a pause, then back off.

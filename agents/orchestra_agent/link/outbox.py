@@ -67,7 +67,8 @@ class Outbox:
         """Puts the receipt, if there is one, in place of the reports that it covers, and returns these."""
         if not self._receipt:
             return []
-        register.receipt, register.pod_count = self._receipt, len(register.pods)
+        register.receipt = self._receipt
+        register.pod_count = len(register.pods)
         covered: list[wire.PodReport] = []
         others: list[wire.PodReport] = []
         for report in register.pods:
@@ -117,7 +118,8 @@ class Outbox:
 
     def report_proxy(self, report: bytes) -> None:
         """Queues an encoded ProxyReport, in place of an older one."""
-        self._proxy, self._proxy_sent = report, False
+        self._proxy = report
+        self._proxy_sent = False
         self._changed.set()
 
     def report_loads(self, report: wire.LoadReport) -> None:

@@ -57,7 +57,8 @@ class Registration:
 
     def welcomed(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
         """A master has accepted the agent."""
-        self.master, self.supports_attend = master, supports_attend
+        self.master = master
+        self.supports_attend = supports_attend
         self.sessions += 1
         self.taken = self.displaced = False
         self.lease_ns = lease_ms * NS_PER_MS
@@ -65,7 +66,8 @@ class Registration:
 
     def refused(self, *, taken: bool, displaced: bool) -> None:
         """A master has refused the agent."""
-        self.taken, self.displaced = taken, displaced
+        self.taken = taken
+        self.displaced = displaced
         self._refused_ns = self.now()
         self.notify()
 

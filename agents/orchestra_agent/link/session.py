@@ -156,7 +156,8 @@ class MasterSession:
             error.__traceback__ = None
             return self._broke(way, error, is_synced=stream is not None and stream.is_synced)
         finally:
-            self._connected, self.stub = False, None
+            self._connected = False
+            self.stub = None
             if stream is not None and stream.has_followed:
                 self._handler.follow_loads(())
             await way.close()
@@ -192,7 +193,8 @@ class MasterSession:
             return self._refused(way, first.refused)
         welcome = first.welcome
         log.info("registered", master=welcome.master or master)
-        self._connected, self.stub = True, way.stub
+        self._connected = True
+        self.stub = way.stub
         self.registration.masters = tuple(welcome.masters)
         self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
         self._masters.welcomed(welcome.masters)

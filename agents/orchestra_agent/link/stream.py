@@ -91,7 +91,8 @@ class Stream:
         link.outbox.start_stream()
         message = wire.AgentMessage(register=link.handler.register())
         register = message.register
-        register.follows_pace, register.may_choose_master = True, link.masters.may_choose
+        register.follows_pace = True
+        register.may_choose_master = link.masters.may_choose
         left_out = link.outbox.show_receipt(register)
         await self._write(message)
         async with asyncio.timeout(timeout_s):
@@ -109,7 +110,9 @@ class Stream:
 
     async def serve(self, relayed_to: str) -> wire.Refused | None:
         """Returns after a Goodbye, when a better way is found, or with a refusal. Raises: one of BROKEN."""
-        loop, link, way = asyncio.get_running_loop(), self._link, self._way
+        loop = asyncio.get_running_loop()
+        link = self._link
+        way = self._way
         link.wishes.wake.set()
         sending = loop.create_task(self._send(), name="session-up")
         receiving = loop.create_task(self._receive(), name="session-down")
@@ -163,7 +166,8 @@ class Stream:
 
     async def _receive(self) -> wire.Refused:
         """Handles messages until the master refuses the agent."""
-        link, handler = self._link, self._link.handler
+        link = self._link
+        handler = self._link.handler
         while True:
             message = await self._read()
             match message.WhichOneof("message"):
@@ -224,8 +228,12 @@ class Stream:
 
     async def _send(self) -> None:
         """Sends heartbeats and whatever is queued, until the goodbye is sent."""
-        loop, link, wishes = asyncio.get_running_loop(), self._link, self._link.wishes
-        next_heartbeat, quiet_at, reports = loop.time(), None, link.outbox.reports
+        loop = asyncio.get_running_loop()
+        link = self._link
+        wishes = self._link.wishes
+        next_heartbeat = loop.time()
+        quiet_at = None
+        reports = link.outbox.reports
         if not link.registration.lease_wanted:
             # Spreads the heartbeats of many agents that register together.
             next_heartbeat += self._interval_s * (0.5 + link.rng.random() / 2)
@@ -251,14 +259,16 @@ class Stream:
             await link.outbox.gather(closing=wishes.goodbye is not None)
             await link.outbox.send(self._write)
             if link.masters.is_large and link.outbox.reports != reports:
-                reports, quiet_at = link.outbox.reports, loop.time() + self._interval_s * _QUIET_SHARE
+                reports = link.outbox.reports
+                quiet_at = loop.time() + self._interval_s * _QUIET_SHARE
             if wishes.goodbye is not None or wishes.replace:
                 await self._write(wire.AgentMessage(goodbye=wishes.goodbye or _BACK_AT_ONCE))
                 await self._with_call(self._call.done_writing())
                 return
 
     def _heartbeat(self) -> wire.Heartbeat:
-        link, wishes = self._link, self._link.wishes
+        link = self._link
+        wishes = self._link.wishes
         heartbeat = link.handler.heartbeat()
         heartbeat.unreached_masters[:] = sorted(link.masters.missed)
         heartbeat.tried_masters, wishes.has_tried_masters = wishes.has_tried_masters, False

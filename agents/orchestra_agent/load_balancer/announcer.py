@@ -145,7 +145,8 @@ class Announcer:
             self._stop_watching()
             return set()
         if self._watch is None:
-            self._watch, self._read_due = contextlib.ExitStack(), True
+            self._watch = contextlib.ExitStack()
+            self._read_due = True
             groups = LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES
             self._watch.enter_context(netlink.notifications(netlink.ROUTE, groups, self._notified))
         if not self._read_due:
@@ -161,7 +162,8 @@ class Announcer:
 
     def _read_later(self, seconds: float = _BATCH_WAIT_S) -> None:
         def due() -> None:
-            self._read_timer, self._read_due = None, True
+            self._read_timer = None
+            self._read_due = True
             self._wake.set()
 
         if self._read_timer is None:
@@ -230,7 +232,8 @@ class Announcer:
     # -- events ----------------------------------------------------------------------------------
 
     def _report(self, link: Link, now: Standing) -> None:
-        before, self._reported[link] = self._reported.get(link, Standing({}, {})), now
+        before = self._reported.get(link, Standing({}, {}))
+        self._reported[link] = now
         for address in addresses_in(without(now.held, before.held)):
             message = f"node {self._node} announces {ip_address(address)} on {link.name}"
             self._tell(address, "Normal", "Announcing", message)

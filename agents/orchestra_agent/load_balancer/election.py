@@ -30,7 +30,8 @@ _REFRESH_MS: Final = 10_000
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
 # A holder is deaf when its silence has this many intervals, and it has missed this many frames in that time.
-_DEAF_SILENCE, _DEAF_MISSES = 3, 2
+_DEAF_SILENCE = 3
+_DEAF_MISSES = 2
 # At most this many blocks of other agents are remembered.
 CLAIMS_MAX: Final = 16_384
 # The blocks of a frame that is only there to be heard. A frame has at least one.
@@ -158,8 +159,11 @@ class Election:
             known = _Silent()
         elif heard.silence > known.silence and frames > known.frames and known.misses < _DEAF_MISSES:
             known.misses += 1
-            self._alarm, self._due = True, self._now
-        known.silence, known.frames, known.expires = heard.silence, self._frames, self._now + DEAD_MS
+            self._alarm = True
+            self._due = self._now
+        known.silence = heard.silence
+        known.frames = self._frames
+        known.expires = self._now + DEAD_MS
         self._silent[heard.sender] = known
         if common(self._wanted, heard.blocks):
             self._call_at = self._now + self._identity % SKEW_MS
@@ -174,7 +178,8 @@ class Election:
 
     def step(self) -> Output:
         """Expires claims, takes free addresses, and returns what is due to be sent."""
-        now, claims = self._now, len(self._claims)
+        now = self._now
+        claims = len(self._claims)
         self._claims = {key: claim for key, claim in self._claims.items() if claim[1] > now}
         self._silent = {sender: known for sender, known in self._silent.items() if known.expires > now}
         # A newcomer first listens for as long as a living holder may be unheard.
@@ -182,7 +187,8 @@ class Election:
             self._take()
         output, self._alarm = Output(alarm=self._alarm or len(self._claims) < claims), False
         if now >= self._refresh_at:
-            output.announce, self._refresh_at = dict(self.held), now + _REFRESH_MS
+            output.announce = dict(self.held)
+            self._refresh_at = now + _REFRESH_MS
         for at in [at for at in self._announce_at if at <= now]:
             for prefix, bits in common(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
@@ -231,8 +237,11 @@ class Election:
         # The silence changes only here, so that two holders compare the same two numbers.
         silence = min((self._now - self._received_at) // INTERVAL_MS, _SILENCE_MAX)
         if silence >= self._silence or self._silence < _DEAF_SILENCE or self._now >= self._silence_until:
-            self._silence, self._silence_until = silence, self._now + _SILENCE_KEPT_MS
+            self._silence = silence
+            self._silence_until = self._now + _SILENCE_KEPT_MS
         blocks = dict.fromkeys(self._advertised, 0) | self.held or CALL
-        self._frames, self._call_at = self._frames + 1, None
-        self._advertised, self._advertise_at = dict(self.held), self._now + INTERVAL_MS
+        self._frames = self._frames + 1
+        self._call_at = None
+        self._advertised = dict(self.held)
+        self._advertise_at = self._now + INTERVAL_MS
         return Advertisement(self._identity, self._silence, blocks)

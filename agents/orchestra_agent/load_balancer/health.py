@@ -53,7 +53,8 @@ class HealthChecks:
         """Listens on the ports at the node's address."""
         await self._listeners.move(address)
         if self._changed:
-            self._keys, self._changed = {Place(port): key for key, port in self.ports.items()}, False
+            self._keys = {Place(port): key for key, port in self.ports.items()}
+            self._changed = False
             await self._listeners.listen(self._keys)
 
     async def close(self) -> None:
@@ -72,7 +73,8 @@ class HealthChecks:
         """Every path gets the same answer."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
-        share, is_healthy = weight(slices, self._node), self._is_healthy()
+        share = weight(slices, self._node)
+        is_healthy = self._is_healthy()
         body = {
             "service": {"namespace": key[0], "name": key[1]},
             "localEndpoints": local_endpoints(slices, self._node),

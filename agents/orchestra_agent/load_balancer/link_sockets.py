@@ -24,7 +24,8 @@ _FRAME_BYTES: Final = 1500
 # These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
 # again later, and the announcer follows changes of interfaces.
 _PASSING: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
-_RTM_GETSTATS, _IFLA_STATS_LINK_64 = 94, 1
+_RTM_GETSTATS = 94
+_IFLA_STATS_LINK_64 = 1
 _ONLY_SOLICITATIONS: Final = (
     (LOAD_BYTE, 0, 0, 6),
     (JUMP_IF_EQUAL, 0, 3, packets.ICMPV6),

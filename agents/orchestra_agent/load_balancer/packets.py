@@ -12,9 +12,13 @@ from orchestra_agent.load_balancer.blocks import Blocks
 from orchestra_agent.load_balancer.election import Advertisement
 
 # EtherTypes. The first is IEEE 802's "local experimental 1".
-ADVERTISEMENT, ARP, IPV6 = 0x88B5, 0x0806, 0x86DD
+ADVERTISEMENT = 0x88B5
+ARP = 0x0806
+IPV6 = 0x86DD
 BROADCAST: Final = b"\xff" * 6
-ICMPV6, SOLICITATION, NEIGHBOUR_ADVERTISEMENT = 58, 135, 136
+ICMPV6 = 58
+SOLICITATION = 135
+NEIGHBOUR_ADVERTISEMENT = 136
 
 # An advertisement's header has the magic (with the version), the sender, the silence and the number of
 # blocks. Each block that follows has the length of its prefix, the prefix and the bitmap.
@@ -26,7 +30,8 @@ _BLOCKS_MAX: Final = 26
 
 _ARP_REQUEST: Final = struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1)
 _ARP_REPLY: Final = _ARP_REQUEST[:-1] + b"\x02"
-_SOLICITED, _OVERRIDE = 0x40, 0x20
+_SOLICITED = 0x40
+_OVERRIDE = 0x20
 _ALL_NODES: Final = b"\xff\x02" + bytes(13) + b"\x01"
 _ALL_NODES_MAC: Final = b"\x33\x33" + _ALL_NODES[-4:]
 
@@ -87,7 +92,8 @@ def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | N
     `mac` is the source address of the frame.
     """
     if ether_type == ARP:
-        source, target = payload[14:18], payload[24:28]
+        source = payload[14:18]
+        target = payload[24:28]
         # A request for the sender's own address is an announcement.
         asks = len(payload) >= 28 and payload.startswith(_ARP_REQUEST) and source != target
         return Question(target, source, payload[8:14]) if asks else None

@@ -84,7 +84,8 @@ class Speaker:
 
         `known` says that a Service has the address, and `wanted` that this node may hold it.
         """
-        prefix, bit = address[:-1], 1 << address[-1]
+        prefix = address[:-1]
+        bit = 1 << address[-1]
         for blocks, member in ((self._known, known), (self._wanted, wanted)):
             add(blocks, prefix, blocks.pop(prefix, 0) & ~bit | bit * member)
 
@@ -116,7 +117,8 @@ class Speaker:
         self._loop.call_soon_threadsafe(self._ended.set)
 
     def _speak(self) -> None:
-        election, poll = self._election, select.poll()
+        election = self._election
+        poll = select.poll()
         for reader in (self._wake, *(each.fileno() for each in self._sockets.readers)):
             poll.register(reader, select.POLLIN)
         known: Blocks = {}

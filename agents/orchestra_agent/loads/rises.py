@@ -32,7 +32,8 @@ class Series:
 
     def reported(self, value: int) -> None:
         """Notes the value that autoscalers have now. It may be a mean that hides a rise under way."""
-        self._bar, self._streak = self._above(value), SPANS[0]
+        self._bar = self._above(value)
+        self._streak = SPANS[0]
 
     def add(self, sample: int) -> int:
         """Takes the next sample. Returns the span of the sharp rise that ends with it, and otherwise 0."""
@@ -41,7 +42,8 @@ class Series:
         if self._streak >= SPANS[0]:
             samples = list(self._samples)
             for span in SPANS:
-                earlier, least = samples[:-span], min(samples[-span:])
+                earlier = samples[:-span]
+                least = min(samples[-span:])
                 if earlier and least > self._bar and least > self._above(_peak(earlier, span)):
                     return span
         return 0
@@ -52,5 +54,6 @@ class Series:
 
 def _peak(samples: list[int], span: int) -> float:
     """The highest mean of `span` samples in a row."""
-    span, sums = min(span, len(samples)), [0, *accumulate(samples)]
+    span = min(span, len(samples))
+    sums = [0, *accumulate(samples)]
     return max(end - start for start, end in zip(sums, sums[span:], strict=False)) / span

@@ -102,8 +102,10 @@ class Group:
             usage = self._usage.read()
             if is_old or abs(usage - self._stat_usage) > self._memory * _USAGE_CHANGE:
                 self._inactive = read_field(layout.stat.replace("{}", self._name), layout.inactive)
-                self._stat_ns, self._stat_usage = now_ns, usage
-            self._cpu_ns, self._memory = cpu_ns, max(0, usage - self._inactive)
+                self._stat_ns = now_ns
+                self._stat_usage = usage
+            self._cpu_ns = cpu_ns
+            self._memory = max(0, usage - self._inactive)
         return cpu_ns, self._memory
 
     def close(self) -> None:
@@ -143,11 +145,13 @@ class NodeSampler:
     async def sample(self, uids: Sequence[str]) -> Samples:
         """Reads the counters. Raises: RuntimeFailure."""
         if not self._has_looked:
-            self._layout, self._has_looked = layout_of(await self._runtime.cgroup_folders()), True
+            self._layout = layout_of(await self._runtime.cgroup_folders())
+            self._has_looked = True
         return self._from_groups(uids, self._layout) if self._layout else await self._from_processes(uids)
 
     def _from_groups(self, uids: Sequence[str], layout: Layout) -> Samples:
-        now_ns, ended = self._clock.monotonic_ns(), set(self._groups)
+        now_ns = self._clock.monotonic_ns()
+        ended = set(self._groups)
         found: dict[str, dict[str, Sample]] = {}
         for uid, name, run, age_ns in self._running(uids):
             key = uid, name, run
@@ -174,7 +178,8 @@ class NodeSampler:
         self.pause_ns = min(max(SAMPLE_NS, pause_ns), _PAUSE_NS_MAX)
         found: dict[str, dict[str, Sample]] = {}
         for uid, name, run, age_ns in self._running(uids):
-            if (used := usage.get(f"{uid}/{name}/{run}")) is not None and used.processes:
+            used = usage.get(f"{uid}/{name}/{run}")
+            if used is not None and used.processes:
                 cpu_ns = used.cpu_millis_total * NS_PER_MS
                 found.setdefault(uid, {})[name] = Sample(run, age_ns, cpu_ns, used.memory_bytes)
         return found

@@ -49,7 +49,8 @@ class _Trace:
     def __init__(self, now_ns: int, sample: Sample) -> None:
         self.last = sample
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
-        self.cpu, self.memory = Series(_CPU_FLOOR_MILLIS), Series(_MEMORY_FLOOR_KIB)
+        self.cpu = Series(_CPU_FLOOR_MILLIS)
+        self.memory = Series(_MEMORY_FLOOR_KIB)
         self.marks = deque([_Mark(now_ns, 0)], maxlen=SPANS[-1])
         # Where the next steady window begins, and where the last reported one began.
         self.since = self.before = self.marks[0]
@@ -86,7 +87,8 @@ class _Trace:
         into.memory_bytes = self.last.memory_bytes
         self.cpu.reported(into.cpu_millis)
         self.memory.reported(into.memory_bytes >> 10)
-        self.before, self.since = start, end
+        self.before = start
+        self.since = end
         return window_ns
 
 
@@ -108,7 +110,8 @@ class _Pod:
         for name, sample in samples.items():
             trace = known.get(name)
             if trace is None or trace.last.run != sample.run:
-                trace, self.is_measured = _Trace(now_ns, sample), False
+                trace = _Trace(now_ns, sample)
+                self.is_measured = False
             else:
                 has_risen |= trace.add(now_ns, sample)
             self.traces[name] = trace
@@ -148,11 +151,13 @@ class LoadWatch:
             if (known := self._pods.get(uid)) is None:
                 self._pods[uid] = _Pod()
             elif known.ends_ns is not None:
-                known.ends_ns, known.is_owed = None, True
+                known.ends_ns = None
+                known.is_owed = True
 
     def step(self, now_ns: int, samples: Samples) -> wire.LoadReport:
         """Takes the samples of one moment, and returns what to report unasked. Mostly that has no pods."""
-        report, self._sampled_ns = wire.LoadReport(), now_ns
+        report = wire.LoadReport()
+        self._sampled_ns = now_ns
         for uid, pod in list(self._pods.items()):
             was_measured = pod.is_measured
             has_risen = pod.add(now_ns, samples.get(uid, {}))
@@ -174,6 +179,7 @@ class LoadWatch:
         report = wire.LoadReport(id=query.id)
         if now_ns - self._sampled_ns <= WINDOW_NS_MIN:
             for uid in query.uids or self._pods:
-                if (pod := self._pods.get(uid)) is not None and pod.is_measured and pod.ends_ns is None:
+                pod = self._pods.get(uid)
+                if pod is not None and pod.is_measured and pod.ends_ns is None:
                     pod.report(report.pods.add(uid=uid), query.window_ms * NS_PER_MS)
         return report

@@ -52,7 +52,8 @@ class AddressPool:
 
         Raises: NoFreeAddress.
         """
-        base, numbers = int(layout.families[0].own.network_address), layout.pod_numbers
+        base = int(layout.families[0].own.network_address)
+        numbers = layout.pod_numbers
         number = self._by_uid.get(uid, base) - base
         if number not in numbers:
             free = self.free(layout)
@@ -72,7 +73,8 @@ class AddressPool:
 
     def free(self, layout: Layout) -> list[int]:
         """Returns the pod numbers that are not in use."""
-        base, used = int(layout.families[0].own.network_address), set(self._by_uid.values())
+        base = int(layout.families[0].own.network_address)
+        used = set(self._by_uid.values())
         return [number for number in layout.pod_numbers if base + number not in used]
 
     def release(self, uid: str, now: float) -> None:

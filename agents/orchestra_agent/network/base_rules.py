@@ -103,7 +103,8 @@ def _each_service_range(family: Family, rule: str) -> str:
 
 
 def _sets(layout: Layout, family: Family) -> str:
-    ip, address = keyword(family.version), f"ipv{family.version}_addr"
+    ip = keyword(family.version)
+    address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
     hairpins = ", ".join(f"{pod} . {pod}" for pod in (str(family.own[at]) for at in layout.pod_numbers))
     return f"""
@@ -125,7 +126,8 @@ def _sets(layout: Layout, family: Family) -> str:
 
 
 def _destinations(layout: Layout, family: Family) -> str:
-    ip, names = keyword(family.version), layout.names
+    ip = keyword(family.version)
+    names = layout.names
     key = f"{ip} daddr . meta l4proto . th dport"
     has_node = layout.address.version == family.version
     on_loopback = has_node and layout.address.is_loopback
@@ -169,7 +171,8 @@ def _sources(layout: Layout, family: Family) -> str:
 
     A client keeps its own address unless the answer would then not come back through this node.
     """
-    ip, node = keyword(family.version), layout.address
+    ip = keyword(family.version)
+    node = layout.address
     to_own_node_port = (
         f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel}" return'
     )
@@ -203,7 +206,9 @@ def _was_exposed(ip: str) -> str:
 
 
 def _guards(layout: Layout, family: Family) -> str:
-    ip, names, nodes = keyword(family.version), layout.names, layout.loopback_nodes
+    ip = keyword(family.version)
+    names = layout.names
+    nodes = layout.loopback_nodes
     but_nodes = _if(nodes, f"ip daddr != {nodes}")
     to_local_master = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
     private = f'oifname "{names.pods}*" iifname != "{PODS}*" ct state new ct status & dnat == 0 drop'
@@ -274,7 +279,8 @@ def _retries(layout: Layout, family: Family, with_timeouts: bool) -> str:
 
 def tunnel_guard(layout: Layout) -> str:
     """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
-    version, vni = layout.address.version, tunnel_id(layout.families[0].own)
+    version = layout.address.version
+    vni = tunnel_id(layout.families[0].own)
     return f"""table {keyword(version)} {layout.names.table} {{
     set nodes {{ type ipv{version}_addr; }}
     chain tunnelled {{

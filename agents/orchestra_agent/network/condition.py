@@ -45,7 +45,8 @@ def pod_network(
         reason, message = describe(faults)
         message = "; ".join(filter(None, [message, paths.error]))
         return core.NodeCondition(type=POD_NETWORK, status="False", reason=reason, message=message)
-    reason, way = "Routes", "plain routes"
+    reason = "Routes"
+    way = "plain routes"
     if paths.tunnelled:
         reason, way = ("Mixed", "plain routes and VXLAN") if paths.direct else ("VXLAN", "VXLAN")
     ranges = " and ".join(str(family.own) for family in layout.families)
@@ -65,12 +66,17 @@ def pod_network(
 
 def policies(why_no_network: str, error: str) -> core.NodeCondition:
     """Returns the condition PoliciesEnforced. `error` says why the policies' rules cannot be changed."""
-    status, reason, message = "True", "Nftables", "nftables enforces network policies"
+    status = "True"
+    reason = "Nftables"
+    message = "nftables enforces network policies"
     if why_no_network:
-        status, reason = "False", "HostNetwork"
+        status = "False"
+        reason = "HostNetwork"
         message = f"network policies need a pod network, and the node has none: {why_no_network}"
     elif error:
-        status, reason, message = "False", "RulesFailed", f"network policies do not follow changes: {error}"
+        status = "False"
+        reason = "RulesFailed"
+        message = f"network policies do not follow changes: {error}"
     return core.NodeCondition(type=POLICIES_ENFORCED, status=status, reason=reason, message=message)
 
 

@@ -17,13 +17,25 @@ from orchestra_agent.network.frontends import Frontend
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.services.routes import Address
 
-_GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
-_ORIGINAL, _REPLY, _FILTER = 1, 2, 25
-_TUPLE_IP, _TUPLE_PROTO = 1, 2
-_PROTO_NUM, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3
-_FILTER_ORIGINAL, _BY_PROTO_NUM, _BY_DESTINATION_PORT = 1, 1 << 3, 1 << 5
-_STATUS, _STATUS_MASK, _TRANSLATED = 3, 26, struct.pack("!I", 1 << 5)
-_PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
+_GET = 1 << 8 | 1
+_DELETE = 1 << 8 | 2
+_ORIGINAL = 1
+_REPLY = 2
+_FILTER = 25
+_TUPLE_IP = 1
+_TUPLE_PROTO = 2
+_PROTO_NUM = 1
+_SOURCE_PORT = 2
+_DESTINATION_PORT = 3
+_FILTER_ORIGINAL = 1
+_BY_PROTO_NUM = 1 << 3
+_BY_DESTINATION_PORT = 1 << 5
+_STATUS = 3
+_STATUS_MASK = 26
+_TRANSLATED = struct.pack("!I", 1 << 5)
+_PROTOCOL_INFO = 4
+_TCP_INFO = 1
+_TCP_STATE = 1
 # From SYN_RECV to CLOSE_WAIT. A connection that one end has closed may still carry an answer.
 _OPEN_STATES: Final = range(2, 6)
 # Where an entry has the address and the port that its client asked for, by address family.
@@ -62,7 +74,8 @@ def translated_tcp(kernel: Netlink, family: int, ports: Collection[int]) -> Iter
 
     The kernel leaves out as many others as its filters can. Older kernels ignore them.
     """
-    protocol, flags = attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,))), _BY_PROTO_NUM
+    protocol = attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,)))
+    flags = _BY_PROTO_NUM
     if len(ports) == 1:
         protocol += attribute(_DESTINATION_PORT, struct.pack("!H", *ports))
         flags |= _BY_DESTINATION_PORT
@@ -86,7 +99,8 @@ def is_open(entry: bytes) -> bool:
 
 def flow_of(entry: bytes) -> Flow:
     """Decodes an entry."""
-    parts, family = attributes(entry, 4), entry[0]
+    parts = attributes(entry, 4)
+    family = entry[0]
     protocol, client, asked = _direction(family, parts[_ORIGINAL])
     _, server, answered = _direction(family, parts[_REPLY])
     key = bytes((family, 0, 0, 0)) + attribute(_ORIGINAL | NESTED, parts[_ORIGINAL])
@@ -126,7 +140,8 @@ def _is_stale(flow: Flow, endpoints: Mapping[Frontend, Collection[Address]]) -> 
 def _direction(family: int, encoded: bytes) -> tuple[int, Address, Address]:
     """Returns the protocol, the source and the destination of one direction of a flow."""
     parts = attributes(encoded)
-    ips, ports = sorted(attributes(parts[_TUPLE_IP]).items()), attributes(parts[_TUPLE_PROTO])
+    ips = sorted(attributes(parts[_TUPLE_IP]).items())
+    ports = attributes(parts[_TUPLE_PROTO])
     source, destination = (
         Address(socket.inet_ntop(family, ip), int.from_bytes(ports.get(port, b""), "big"))
         for (_, ip), port in zip(ips, (_SOURCE_PORT, _DESTINATION_PORT), strict=True)

@@ -49,7 +49,8 @@ class CoveredPorts:
         catalog.subscribe(self._service_changed)
 
     def _service_changed(self, key: Key) -> None:
-        service, before = self._catalog.service(key), self._ports.pop(key, set())
+        service = self._catalog.service(key)
+        before = self._ports.pop(key, set())
         listed = service.spec.ports if service is not None else ()
         if ports := {(port.protocol or "TCP", port.nodePort) for port in listed if port.nodePort}:
             self._ports[key] = ports
@@ -72,7 +73,8 @@ class CoveredPorts:
         """Reports each clash that is new, or whose last event is about to expire."""
         if (layout := self._layout()) is None:
             return
-        address, now = str(layout.address), asyncio.get_running_loop().time()
+        address = str(layout.address)
+        now = asyncio.get_running_loop().time()
         sockets = await asyncio.to_thread(listening_sockets)
         taken = {(each.protocol, each.port) for each in sockets if each.answers_at(address)}
         covered = [(key, port) for key, ports in self._ports.items() for port in sorted(ports & taken)]

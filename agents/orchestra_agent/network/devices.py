@@ -30,7 +30,8 @@ _IN_POD = "eth0"
 # The number of the loopback device in every network namespace.
 _LOOPBACK = 1
 # Source: linux/sockios.h and ethtool.h.
-_SIOCETHTOOL, _ETHTOOL_STXCSUM = 0x8946, 0x17
+_SIOCETHTOOL = 0x8946
+_ETHTOOL_STXCSUM = 0x17
 
 
 @netns.of_node
@@ -105,8 +106,10 @@ def offload_checksums(name: str, is_allowed: bool) -> None:
 @netns.of_node
 def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
     """Connects a pod's network namespace to the node, and gives it the addresses of its pod number."""
-    name, primary = layout.names.pod(number), layout.families[0]
-    node_mac, pod_mac = mac_of(primary.gateway), mac_of(primary.own[number])
+    name = layout.names.pod(number)
+    primary = layout.families[0]
+    node_mac = mac_of(primary.gateway)
+    pod_mac = mac_of(primary.own[number])
     with Rtnetlink() as node:
         # A device of this name may be left from an interrupted attempt, or from a pod that has ended: the
         # kernel deletes a namespace and its devices with a delay.
@@ -134,7 +137,8 @@ def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
 
 def raise_pod_link(node: Rtnetlink, layout: Layout, name: str) -> int:
     """Switches on the node's end of a pod's link, and returns its number."""
-    link, mac = node.link(name), mac_of(layout.families[0].gateway)
+    link = node.link(name)
+    mac = mac_of(layout.families[0].gateway)
     prepare_link(name, layout)
     if layout.family(4):
         set_setting(f"ipv4/conf/{name}/route_localnet", 1)

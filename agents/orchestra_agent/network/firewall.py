@@ -20,7 +20,8 @@ from orchestra_agent.network.pod_links import PodLinks
 log = get_logger("agent.network")
 
 # The kernel delivers within a machine at once; only a new device may take a moment.
-_TRIES, _TRY_S = 10, 0.1
+_TRIES = 10
+_TRY_S = 0.1
 _POLL_S: Final = 3.0
 # A firewall that starts makes many changes. They are looked at together, after this time.
 _BATCH_WAIT_S: Final = 0.5
@@ -69,7 +70,8 @@ class Firewall:
 
         `changing` is held while the layout changes.
         """
-        outline, last = b"", ""
+        outline = b""
+        last = ""
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S):
@@ -134,7 +136,8 @@ def trial(layout: Layout, numbers: Sequence[int]) -> str:
             stack.callback(os.close, namespaces[-1])
             devices.connect_pod(layout, number, namespaces[-1], 1500)
         for family in layout.families:
-            node, pods = stack.enter_context(_bound(family.gateway)), []
+            node = stack.enter_context(_bound(family.gateway))
+            pods = []
             for number, namespace in zip(numbers, namespaces, strict=True):
                 with netns.entered(namespace):
                     pods.append(stack.enter_context(_bound(family.own[number])))

@@ -95,7 +95,8 @@ def frontends_of(
     `offline` is passed on to `endpoints_of`, which explains it. Endpoints on the `avoided` nodes are left out
     where that leaves some, and takes no client away from its endpoint.
     """
-    spec, found = service.spec, {}
+    spec = service.spec
+    found = {}
     is_masters = (service.metadata.namespace, service.metadata.name) == MASTERS
     may_sleep = wakes(slices)
 
@@ -146,7 +147,8 @@ def dns_frontends(
 
     They are at the node's gateway, and at the cluster IP of `service`, which is kube-dns if that exists.
     """
-    family, found = layout.families[0], {}
+    family = layout.families[0]
+    found = {}
     clients: dict[Ip, tuple[Range, ...] | None] = {family.gateway: None}
     if service is not None and is_served_by_nodes(service):
         own = [ip_network(layout.address)] if layout.address.version == family.version else []
@@ -168,7 +170,8 @@ def serves_node_ports(
     The kernel does not translate between IP families, resolves no names, and routes packets with loopback
     addresses only to and from pods, and only in IPv4.
     """
-    node, families = layout.address, service.spec.ipFamilies
+    node = layout.address
+    families = service.spec.ipFamilies
     if layout.family(node.version) is None or (families and f"IPv{node.version}" not in families):
         return False
     if node.is_loopback:

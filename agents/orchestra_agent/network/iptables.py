@@ -24,7 +24,8 @@ from orchestra_agent.network.layout import CHAINS, Family, Layout, Names
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
 _COMMAND_S: Final = 30.0
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_GET_INFO, _GET_ENTRIES = 64, 65
+_GET_INFO = 64
+_GET_ENTRIES = 65
 # Of struct ipt_getinfo: the offsets of the three chains' last rules, and the size of the table.
 _INFO: Final = struct.Struct("60x3I8xI")
 _ENTRIES: Final = struct.Struct("32sI0Q")
@@ -58,13 +59,15 @@ def opening(
     """
     commands = []
     for hook in _HOOKS:
-        own, rules = names.chain(hook), _rules_of(hook, listed)
+        own = names.chain(hook)
+        rules = _rules_of(hook, listed)
         others = [rule for rule in rules if rule != f"-j {own}"]
         default = next((at for at, rule in enumerate(others) if _is_default(rule, listed)), len(others))
         if default == len(others) and f"-P {hook} DROP" not in listed:
             commands += closing(names, listed, (hook,))
             continue
-        wanted, found = _accepts(hook, family), _rules_of(own, listed)
+        wanted = _accepts(hook, family)
+        found = _rules_of(own, listed)
         is_open = [int(port) for rule in found for port in re.findall(r"--dport (\d+)", rule)]
         to_open = is_open if ports is None or hook != "INPUT" else sorted(ports)
         wanted += [f"-p tcp -m tcp --dport {port}" for port in to_open]
@@ -187,7 +190,8 @@ def legacy_outline(version: int) -> bytes:
 
 def _get_option(control: socket.socket, level: int, option: int, request: bytes) -> bytes:
     """Calls getsockopt with a buffer that has content, which Python's own method cannot."""
-    buffer, size = ctypes.create_string_buffer(request, len(request)), ctypes.c_uint(len(request))
+    buffer = ctypes.create_string_buffer(request, len(request))
+    size = ctypes.c_uint(len(request))
     if _LIBC.getsockopt(control.fileno(), level, option, buffer, ctypes.byref(size)):
         raise OSError(number := ctypes.get_errno(), os.strerror(number))
     return buffer.raw

@@ -117,7 +117,9 @@ class KernelServices:
         async with self._working:
             self._nodes = nodes
             if layout != self._layout:
-                self._layout, self._rules, self.error = layout, None, ""
+                self._layout = layout
+                self._rules = None
+                self.error = ""
                 self._changed_udp.clear()
                 if self.holder is not None:
                     self.holder.detach()
@@ -265,7 +267,8 @@ class KernelServices:
         service = self._catalog.service(owner)
         if service is None:
             return {}
-        slices, offline = self._catalog.slices(owner), self._catalog.offline
+        slices = self._catalog.slices(owner)
+        offline = self._catalog.offline
         return frontends_of(service, slices, layout, offline=offline, avoided=self.avoided)
 
     async def run(self) -> None:
@@ -295,7 +298,8 @@ class KernelServices:
                     await asyncio.sleep(_RETRY_MS[0] / 1000 * is_flushed)
 
     def _is_flushed(self) -> bool:
-        layout, rules = self._layout, self._rules
+        layout = self._layout
+        rules = self._rules
         if layout is None or self.error:
             return False
         if rules is None:

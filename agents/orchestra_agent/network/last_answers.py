@@ -13,11 +13,15 @@ from typing import Final
 from orchestra_agent.kernel.netlink import DUMP, Netlink, attributes
 
 _BY_FAMILY: Final = 20
-_ESTABLISHED, _SYN_RECV, _CLOSE_WAIT, _LISTEN = 1, 3, 8, 10
+_ESTABLISHED = 1
+_SYN_RECV = 3
+_CLOSE_WAIT = 8
+_LISTEN = 10
 _STATES: Final = sum(1 << state for state in (_ESTABLISHED, _SYN_RECV, _CLOSE_WAIT, _LISTEN))
 _INFO: Final = 2
 _MESSAGE_BYTES: Final = 72
-_OWN_PORT, _ENDS = slice(4, 6), slice(4, 40)
+_OWN_PORT = slice(4, 6)
+_ENDS = slice(4, 40)
 _DATA_SEGMENTS_SENT: Final = slice(156, 160)
 # The pauses between polls, about a second in all. The kernel has no notification for a first answer.
 _PAUSES_S: Final = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
@@ -38,7 +42,8 @@ async def wait_for_answers(diagnostics: Netlink, ports: Collection[int] | None) 
 
 
 def _unanswered(diagnostics: Netlink, ports: Collection[int] | None) -> set[bytes]:
-    listening, silent = set(), []
+    listening = set()
+    silent = []
     for family in (socket.AF_INET, socket.AF_INET6):
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 1 << _INFO - 1, _STATES)
         for body in diagnostics.answers(_BY_FAMILY, request, DUMP):

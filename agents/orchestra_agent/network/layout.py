@@ -11,7 +11,9 @@ from orchestra.objects.network.proxy_source import proxy_address
 from orchestra_agent.kernel.ip import Ip, Range
 
 # The prefixes of device names, which are the same for all agents.
-GATEWAYS, PODS, TUNNELS = "orchg", "orchp", "orchv"
+GATEWAYS = "orchg"
+PODS = "orchp"
+TUNNELS = "orchv"
 # The prefix of the names of their chains in iptables.
 CHAINS: Final = "ORCHESTRA-"
 DNS_PORT: Final = 53

@@ -27,10 +27,15 @@ from orchestra_agent.runtime.spawner import syscalls
 CHANGES: Final = 1 << 6
 # The family of a table that serves both IP versions.
 INET: Final = 1
-_GETTABLE, _GETRULE, _GETSETELEM = 10 << 8 | 1, 10 << 8 | 7, 10 << 8 | 13
-_TABLE, _CHAIN = 1, 2
-_SET, _ELEMENTS = 2, 3
-_BATCH_BEGIN, _BATCH_END = 16, 17
+_GETTABLE = 10 << 8 | 1
+_GETRULE = 10 << 8 | 7
+_GETSETELEM = 10 << 8 | 13
+_TABLE = 1
+_CHAIN = 2
+_SET = 2
+_ELEMENTS = 3
+_BATCH_BEGIN = 16
+_BATCH_END = 17
 _BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, 10)
 # The notifications of new and deleted elements, and of a transaction's end.
 _NO_RULES: Final = (10 << 8 | 12, 10 << 8 | 14, 10 << 8 | 15)

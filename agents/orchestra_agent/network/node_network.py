@@ -88,7 +88,9 @@ class NodeNetwork:
         self._rules.on_error = self._report
         self.firewall = Firewall(self.pods, self._report)
         self.policies = gate = self.pods.policies
-        gate.save, gate.record, gate.changed = listener.save_policies, listener.record, listener.changed
+        gate.save = listener.save_policies
+        gate.record = listener.record
+        gate.changed = listener.changed
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
@@ -126,7 +128,8 @@ class NodeNetwork:
         """Returns the Node condition PodNetwork, without its timestamps."""
         if self.pods.layout is None:
             return condition.host_network(self._why_not)
-        layout, routes = self.pods.layout, self._routes
+        layout = self.pods.layout
+        routes = self._routes
         if netns.node.is_apart and not (self._rules.error or routes.faults or routes.paths.error):
             return condition.user_network(layout)
         return condition.pod_network(
@@ -143,9 +146,11 @@ class NodeNetwork:
         # Every cluster has the masters' Service, so a node without it has yet to learn of any Service.
         is_healthy = self.is_decided and self.catalog.service(MASTERS) is not None
         if layout is None:
-            mode, versions = "userspace", [6 if ":" in self._address.value else 4]
+            mode = "userspace"
+            versions = [6 if ":" in self._address.value else 4]
         else:
-            mode, versions = "nftables", [family.version for family in layout.families]
+            mode = "nftables"
+            versions = [family.version for family in layout.families]
             is_healthy = is_healthy and not (self._rules.error or self.firewall.problem)
         is_leaving = self.topology.node(self._node).is_leaving
         return ServiceHealth(None if is_healthy else self._changed_at, is_leaving, mode, tuple(versions))
@@ -265,7 +270,8 @@ class NodeNetwork:
                 await self._routes.sync(layout)
                 self._has_layout.set()
             self._switch_fallback(layout)
-            self.pods.layout, self._takes_over = layout, False
+            self.pods.layout = layout
+            self._takes_over = False
             if layout != before:
                 self._proxy.zone = layout.zone if layout is not None else ""
                 self._proxy.serve_only(self._needs_proxy)
@@ -346,17 +352,20 @@ class NodeNetwork:
             log.warning("cannot remove the node's network devices and rules", why=error)
 
     def _needs_proxy(self, service: core.Service) -> bool:
-        layout, key = self.pods.layout, (service.metadata.namespace, service.metadata.name)
+        layout = self.pods.layout
+        key = (service.metadata.namespace, service.metadata.name)
         return layout is None or not serves_node_ports(service, self.catalog.slices(key), layout)
 
     # -- the condition -----------------------------------------------------------------------------
 
     def _report(self) -> None:
         """Tells the agent of a changed condition, and records an event when a fault begins or ends."""
-        before, now = self._said, self.condition()
+        before = self._said
+        now = self.condition()
         if now == before:
             return
-        self._said, has_network = now, self.pods.layout is not None
+        self._said = now
+        has_network = self.pods.layout is not None
         self._changed_at = time.time()
         is_faulty = has_network and now.status != "True"
         (log.warning if self._refused or is_faulty else log.info)(now.message)

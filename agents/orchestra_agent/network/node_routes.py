@@ -162,7 +162,8 @@ class NodeRoutes:
     def _notified(self, message: bytes) -> None:
         if rtnetlink.is_about_virtual_ip(message):
             return
-        if (link := rtnetlink.link_of_neighbour(message)) is None or link in self._own_links:
+        link = rtnetlink.link_of_neighbour(message)
+        if link is None or link in self._own_links:
             self._is_due.set()
 
     async def serve_host(self) -> None:

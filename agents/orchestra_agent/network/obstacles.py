@@ -55,7 +55,8 @@ def overlap(layout: Layout) -> str:
 def overlap_with(layout: Layout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
     """Makes the check of `overlap` against the given routes. `links` maps device numbers to names."""
     for route in routes:
-        family, device = layout.family(route.to.version), links.get(route.link, "")
+        family = layout.family(route.to.version)
+        device = links.get(route.link, "")
         if family is None or route.protocol == OUR_PROTOCOL or route.to.prefixlen < _NETWORK_BITS_MIN:
             continue
         if device.startswith(GATEWAYS) and device != layout.names.gateway and family.gateway in route.to:

@@ -105,11 +105,14 @@ class PeerRoutes:
         Without `ways` it keeps those of the previous agent. `serves_host` says that this node serves the
         machine's own connections to cluster IPs (see host_claim.py). The call blocks. Raises: OSError.
         """
-        links, metric = {link.number: link for link in found.links.values()}, layout.names.metric
+        links = {link.number: link for link in found.links.values()}
+        metric = layout.names.metric
         paths, unreachable, has_siblings = self._survey(kernel, layout, links, nodes)
         ways = _ways_in(found, layout, paths) if ways is None else ways
         gateway = kernel.link(layout.names.gateway).number
-        wanted, far, mtus = _cluster_routes(layout, gateway, serves_host), [], []
+        wanted = _cluster_routes(layout, gateway, serves_host)
+        far = []
+        mtus = []
         for path, link in paths:
             way = ways.get(path.to, Way())
             if link is not None and path.is_near and not way.tunnel:
@@ -119,7 +122,8 @@ class PeerRoutes:
                 far.append(path)
                 mtus.append(link.mtu - _VXLAN_BYTES[path.address.version])
         least = _IPV6_MTU_MIN if layout.family(6) else 0
-        mtu, why = max(min([_uplink_mtu(layout, links, found.routes), *mtus]), least), ""
+        mtu = max(min([_uplink_mtu(layout, links, found.routes), *mtus]), least)
+        why = ""
         direct = has_siblings or len(far) < len(mtus)
         try:
             # The tunnel is open even if no route takes it, so that other nodes can try it.
@@ -135,16 +139,20 @@ class PeerRoutes:
     def _survey(
         self, kernel: Rtnetlink, layout: Layout, links: Mapping[int, Link], nodes: Iterable[wire.NodeNetwork]
     ) -> _Survey:
-        paths, unreachable, has_siblings = [], [], False
+        paths = []
+        unreachable = []
+        has_siblings = False
         for node in nodes:
-            address, ranges = address_of(node), _ranges_of(node, layout)
+            address = address_of(node)
+            ranges = _ranges_of(node, layout)
             if node.name == layout.node or not ranges:
                 continue
             route = kernel.hop_to(address) if address is not None else None
             if route is not None and route.kind == LOCAL:
                 has_siblings = True
                 continue
-            link, is_near = None, False
+            link = None
+            is_near = False
             if route and address and route.link in links and _can_reach(layout, address):
                 link = links[route.link]
                 is_near = route.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
@@ -197,7 +205,8 @@ def _sync_tunnel(
     for neighbour in wanted - present:
         kernel.set_neighbour(neighbour)
     # With the gateway as their source, the answers to the host's packets take the tunnel too.
-    sources, metric = {family.version: family.gateway for family in layout.families}, layout.names.metric
+    sources = {family.version: family.gateway for family in layout.families}
+    metric = layout.names.metric
     return {
         Route(to, link, gateway_of(to), sources[to.version], metric, mtu=ways.get(to, Way()).mtu)
         for to in (path.to for path in paths)
@@ -206,14 +215,17 @@ def _sync_tunnel(
 
 def _open_tunnel(kernel: Rtnetlink, found: Snapshot, layout: Layout, mtu: int) -> tuple[int, bool]:
     """Returns the number of the tunnel's device, and whether it was as it should be."""
-    name, primary = layout.names.tunnel, layout.families[0]
+    name = layout.names.tunnel
+    primary = layout.families[0]
     # The alias says from which address the device sends, which cannot be changed.
-    alias, mac = f"orchestra {layout.address} {primary.own}", mac_of(primary.gateway)
+    alias = f"orchestra {layout.address} {primary.own}"
+    mac = mac_of(primary.gateway)
     link = found.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
         # slirp4netns would open a socket for each source port.
-        source, vni = netns.node.tunnel_source, tunnel_id(primary.own)
+        source = netns.node.tunnel_source
+        vni = tunnel_id(primary.own)
         kernel.add_vxlan(name, mac, vni, source or layout.address, VXLAN_PORT, one_flow=source is not None)
         link = kernel.link(name)
         kernel.set_alias(link.number, alias)
@@ -264,7 +276,8 @@ def _ranges_of(node: wire.NodeNetwork, layout: Layout) -> list[Range]:
 
 
 def _cluster_routes(layout: Layout, gateway: int, serves_host: bool) -> set[Route]:
-    metric, found = layout.names.metric, set()
+    metric = layout.names.metric
+    found = set()
     for family in layout.families:
         # No error goes back for a pod that has ended, so that its client's next SYN draws another endpoint.
         found.add(Route(family.pods, metric=metric, kind=BLACKHOLE))

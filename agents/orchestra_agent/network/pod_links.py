@@ -155,7 +155,8 @@ class PodLinks:
 
         A pod cannot reach a master on the node's loopback, so the Service `kubernetes` takes its place.
         """
-        service, found = self.masters_service, []
+        service = self.masters_service
+        found = []
         for master in masters.split(","):
             host = master.rpartition(":")[0].strip("[]")
             is_local = host in ("localhost", "unix") or ((ip := parsed(host)) is not None and ip.is_loopback)

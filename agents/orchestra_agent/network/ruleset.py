@@ -145,10 +145,12 @@ class Ruleset:
         if old == new:
             return False
         version = frontend.ip.version
-        old_sets, new_sets = _client_sets(frontend, old), _client_sets(frontend, new)
+        old_sets = _client_sets(frontend, old)
+        new_sets = _client_sets(frontend, new)
         if new is not None:
             self._add_chains(frontend, new, new_sets)
-        before, after = self._elements(frontend, old), self._elements(frontend, new)
+        before = self._elements(frontend, old)
+        after = self._elements(frontend, new)
         for (name, key), value in before.items():
             if after.get((name, key)) != value:
                 self._do("delete element", version, f"{name} {{ {key} }}")
@@ -178,12 +180,14 @@ class Ruleset:
         values = [f" : {each.host} . {each.port}" for each in target.endpoints]
         if frontend.ip.is_unspecified:
             return {("host_ports", port): values[0]}
-        key, view = f"{frontend.ip} . {port}", _view(frontend)
+        key = f"{frontend.ip} . {port}"
+        view = _view(frontend)
         if target.rank is Rank.MASTER:
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.SPARED:
             return {("services", key): " : accept"}
-        endpoints, to = f"{_kind(frontend)}_endpoints", f"{frontend.ip} . {frontend.port}"
+        endpoints = f"{_kind(frontend)}_endpoints"
+        to = f"{frontend.ip} . {frontend.port}"
         found = {(endpoints, f"{to} . {drawn(number)}"): value for number, value in enumerate(values)}
         chain = _name("service", frontend) if _has_chain(target) else _draw(frontend, target)
         found[f"{view}services", key] = f" : goto {chain}"
@@ -195,14 +199,16 @@ class Ruleset:
         return found
 
     def _add_chains(self, frontend: Frontend, target: Target, sets: Mapping[str, Address]) -> None:
-        version, draw = frontend.ip.version, _draw(frontend, target)
+        version = frontend.ip.version
+        draw = _draw(frontend, target)
         if target.wakes and not self._can_hold:
             self._can_hold = self._next.adds_holding = True
             for family in self.layout.families:
                 self._add(sleep_table(self.layout.names, family.version))
         if target.endpoints and (version, draw) not in self._draws:
             self._draws.add((version, draw))
-            count, endpoints = len(target.endpoints), f"{_kind(frontend)}_endpoints"
+            count = len(target.endpoints)
+            endpoints = f"{_kind(frontend)}_endpoints"
             self._set_chain(version, draw, drawing_rules(version, frontend.protocol, count, endpoints))
         kind = f"{{ type ipv{version}_addr; flags dynamic, timeout; timeout {target.affinity_seconds}s; }}"
         for name in sets:
@@ -228,7 +234,8 @@ class Ruleset:
         self._add(f"{verb} {keyword(version)} {self.layout.names.table} {rest}")
 
     def _add(self, command: str) -> None:
-        commands, table = self._next.commands, self.layout.names.table
+        commands = self._next.commands
+        table = self.layout.names.table
         if not commands:
             commands += [f"flush chain {keyword(each)} {table} {self.epoch}" for each in self.versions]
         commands.append(command)

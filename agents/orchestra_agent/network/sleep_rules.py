@@ -22,7 +22,8 @@ USED_SECONDS: Final = 400 * 86_400
 
 def sleep_table(names: Names, version: int) -> str:
     """Returns the nft text that adds the chains and sets to the table of one IP family."""
-    ip, frontend = keyword(version), f"ipv{version}_addr . inet_proto . inet_service"
+    ip = keyword(version)
+    frontend = f"ipv{version}_addr . inet_proto . inet_service"
     arriving = f"{ip} daddr . meta l4proto . th dport"
     asked = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
     return f"""table {ip} {names.table} {{

@@ -140,7 +140,8 @@ class NodeAddress:
         """Yields the former address whenever `value` or `assigned` has changed. Endless."""
         async with _address_changes() as changed:
             while True:
-                before, was_assigned = self.value, self.assigned.is_set()
+                before = self.value
+                was_assigned = self.assigned.is_set()
                 use_loopback = self._may_use_loopback and not was_assigned
                 try:
                     async with asyncio.timeout(_LOOPBACK_AFTER_S if use_loopback else _POLL_S):

@@ -79,10 +79,12 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
     details: list[tuple[Counters, str, Mapping[str, Path]]] = []
     directories: list[tuple[Counters, PodDirectory]] = []
     for worker in list(pods):
-        uid, parts = worker.uid, []
+        uid = worker.uid
+        parts = []
         allocated = worker.resizing.allocated()
         for state in worker.state.containers:
-            name, run = state.plan.name, state.run
+            name = state.plan.name
+            run = state.run
             if (used := usage.get(worker.runs.name(name, run))) is not None:
                 parts.append(used)
                 found.append(Counters(uid=uid, container=name, values=_totals(used)))
@@ -97,7 +99,8 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
             continue
         # Without control groups a pod is the sum of its containers.
         found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
-        found[-1].namespace, found[-1].name = allocated.metadata.namespace, allocated.metadata.name
+        found[-1].namespace = allocated.metadata.namespace
+        found[-1].name = allocated.metadata.name
         _add_available(found[-1], limits_of_pod(allocated, 0).memory)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))

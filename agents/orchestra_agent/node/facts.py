@@ -218,7 +218,8 @@ class LoadMeter:
         """The usage now. Bound: three small reads."""
         busy, total = self._ticks()
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
-        self._busy, self._total = busy, total
+        self._busy = busy
+        self._total = total
         total, free = memory()
         return Load(
             int(share * 1000 * (os.cpu_count() or 1)),

@@ -34,7 +34,8 @@ def remedy(lacking: Sequence[str], controllers: str, command_line: str, file: st
 def why_not_enforced(groups: ControlGroups) -> str:
     """Why this node does not enforce some limits, and how to fix it."""
     file = next((path for path in _COMMAND_LINES if Path(path).exists()), "")
-    controllers, command_line = _read("/proc/cgroups"), _read("/proc/cmdline")
+    controllers = _read("/proc/cgroups")
+    command_line = _read("/proc/cmdline")
     return remedy(groups.missing_controllers, controllers, command_line, file) or groups.missing
 
 
@@ -58,7 +59,8 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
                 "; the node measures memory instead, so a container can pass its limit for a moment"
             )
     else:
-        found.status, found.reason = "True", "ControlGroupsInUse"
+        found.status = "True"
+        found.reason = "ControlGroupsInUse"
         found.message = "control groups hold pods to their limits"
     return found
 

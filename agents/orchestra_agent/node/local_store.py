@@ -38,7 +38,8 @@ _POD = "pod-"
 _UNFINISHED = ".tmp"
 # Changes within this time are written together.
 _BATCH_WAIT_S = 0.2
-_RETRY_MS_MIN, _RETRY_MS_MAX = 1_000, 60_000
+_RETRY_MS_MIN = 1_000
+_RETRY_MS_MAX = 60_000
 
 
 class StoredState(NamedTuple):

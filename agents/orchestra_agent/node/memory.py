@@ -12,9 +12,11 @@ _OOM_SCORE = "-999"
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
 # Buffers of logs and streams stay below these, so that malloc reuses them without the kernel.
-_MMAP_BYTES, _TRIM_BYTES = 1 << 20, 4 << 20
+_MMAP_BYTES = 1 << 20
+_TRIM_BYTES = 4 << 20
 # How long after activity memory is released: soon at first, then less often, as it takes some time.
-_WAIT_S, _WAIT_MAX_S = 10.0, 600.0
+_WAIT_S = 10.0
+_WAIT_MAX_S = 600.0
 
 
 def limit_arenas() -> None:

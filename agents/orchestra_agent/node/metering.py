@@ -23,7 +23,8 @@ log = get_logger("agent")
 
 _ANSWER_S = 5.0
 # Rates over a shorter window are noise; over a longer one they are out of date.
-_WINDOW_S_MIN, _WINDOW_S_MAX = 1.0, 60.0
+_WINDOW_S_MIN = 1.0
+_WINDOW_S_MAX = 60.0
 
 
 class PodMeter:
@@ -48,7 +49,8 @@ class PodMeter:
         async with self._lock:
             age_s = (self._clock.monotonic_ns() - self._last.at_ns) / NS_PER_SECOND
             if not self._last.at_ns or age_s > _WINDOW_S_MAX:
-                self._last, age_s = await self.read(), 0.0
+                self._last = await self.read()
+                age_s = 0.0
             if age_s < _WINDOW_S_MIN:
                 await asyncio.sleep(_WINDOW_S_MIN - age_s)
             before, self._last = self._last, await self.read()

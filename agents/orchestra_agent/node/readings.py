@@ -34,7 +34,9 @@ class Readings:
         before, self._last = self._last, await self._read_totals()
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         used = {each.uid: each.usage for each in rates(before, self._last)}
-        readings, traffic, restarts = {"": metrics.Reading()}, {"": _traffic(read(INTERFACES))}, {}
+        readings = {"": metrics.Reading()}
+        traffic = {"": _traffic(read(INTERFACES))}
+        restarts = {}
         for worker in list(self._pods):
             uid = worker.uid
             restarts[uid] = sum(max(0, state.run - 1) for state in worker.state.containers)
@@ -54,7 +56,8 @@ class Readings:
             earlier = self._traffic.get(uid, (0, 0))
             readings[uid].received_bytes_per_second = max(0, received - earlier[0]) / seconds
             readings[uid].sent_bytes_per_second = max(0, sent - earlier[1]) / seconds
-        self._traffic, self._restarts = traffic, restarts
+        self._traffic = traffic
+        self._restarts = restarts
         return list(readings.values())
 
 
@@ -65,7 +68,8 @@ def named_reading(pod: core.Pod) -> metrics.Reading:
     for owner in metadata.ownerReferences:
         if owner.controller:
             reading.owner_group = owner.apiVersion.rpartition("/")[0]
-            reading.owner_kind, reading.owner_name = owner.kind, owner.name
+            reading.owner_kind = owner.kind
+            reading.owner_name = owner.name
     return reading
 
 

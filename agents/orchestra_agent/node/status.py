@@ -46,8 +46,10 @@ class NodeStatus:
 
     def register(self, instance: str, pods: Iterable[wire.PodReport]) -> wire.Register:
         """The first message of a session. instance: a random id of this agent process."""
-        settings, now_ns = self.settings, self._clock.wall_ns()
-        isolation, groups = self._runtime.isolation, self._runtime.cgroups
+        settings = self.settings
+        now_ns = self._clock.wall_ns()
+        isolation = self._runtime.isolation
+        groups = self._runtime.cgroups
         message = wire.Register(
             name=settings.name,
             instance=instance,

@@ -86,7 +86,8 @@ class Attachment:
 
         Programs on the node's files stay in the machine's network, where they reach its localhost.
         """
-        spec, images = self._pod.spec, self._context.images
+        spec = self._pod.spec
+        images = self._context.images
         if not netns.node.is_apart or spec.hostNetwork or why_own_network(self._pod) or is_proxy(self._pod):
             return
         if images is not None and not self._context.settings.ignores_images:
@@ -111,7 +112,9 @@ class Attachment:
 
         Returns None, or the event that fails the pod if it cannot have them on this node.
         """
-        context, spec, layout = self._context, self._pod.spec, self._links.layout
+        context = self._context
+        spec = self._pod.spec
+        layout = self._links.layout
         self._state.was_selected = self._is_selected
         if self._state.was_selected and not self.can_be_own:
             why = "a NetworkPolicy selects it, and the node has no pod network to enforce that in"

@@ -57,10 +57,12 @@ class EventCorrelator:
 
     def _about_node(self, event: RecordEvent) -> core.Event:
         node = core.Pod()
-        node.metadata.name, node.metadata.namespace = self._node, "default"
+        node.metadata.name = self._node
+        node.metadata.namespace = "default"
         found = self._new(node, event)
         found.involvedObject.Clear()
-        found.involvedObject.kind, found.involvedObject.apiVersion = "Node", "v1"
+        found.involvedObject.kind = "Node"
+        found.involvedObject.apiVersion = "v1"
         found.involvedObject.name = self._node
         return found
 
@@ -70,8 +72,11 @@ class EventCorrelator:
         found.metadata.namespace = meta.namespace
         found.metadata.name = f"{meta.name[:_NAME_MAX]}.{os.urandom(8).hex()}"
         about = found.involvedObject
-        about.kind, about.apiVersion = "Pod" if isinstance(of, core.Pod) else "Service", "v1"
-        about.namespace, about.name, about.uid = meta.namespace, meta.name, meta.uid
+        about.kind = "Pod" if isinstance(of, core.Pod) else "Service"
+        about.apiVersion = "v1"
+        about.namespace = meta.namespace
+        about.name = meta.name
+        about.uid = meta.uid
         if event.container and isinstance(of, core.Pod):
             about.fieldPath = f"spec.{_field_of(of, event.container)}{{{event.container}}}"
         found.source.component = found.reportingComponent = "kubelet"

@@ -180,7 +180,8 @@ class Evictions:
 
     def _by_usage(self, worker: PodWorker, used: dict[str, int], signal: Signal) -> Candidate:
         # Not the manifest: a resize that the node has refused must not protect a pod.
-        pod, resource = worker.resizing.allocated(), _RESOURCE_OF.get(signal, "")
+        pod = worker.resizing.allocated()
+        resource = _RESOURCE_OF.get(signal, "")
         parts = []
         for container in pod.spec.containers:
             state = worker.state.container(container.name)
@@ -218,7 +219,8 @@ class Evictions:
 
 
 def _exceeded_limit(worker: PodWorker) -> str | None:
-    directory, pod = worker.directory, worker.pod
+    directory = worker.directory
+    pod = worker.pod
     volumes = {
         volume.name: disk_use(directory.volume(volume.name)).size
         for volume in pod.spec.volumes
@@ -226,7 +228,8 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     }
     containers = {}
     for container in pod.spec.containers:
-        logs, work = directory.log(container.name, 1).parent, directory.work(container.name)
+        logs = directory.log(container.name, 1).parent
+        work = directory.work(container.name)
         state = worker.state.container(container.name)
         # The writable layer over the host's files, where containers have one.
         layer = directory.scratch / f"{container.name}.{state.run if state is not None else 0}"

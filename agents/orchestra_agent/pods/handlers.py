@@ -168,13 +168,15 @@ def _headers(action: core.HTTPGetAction) -> list[tuple[str, str]]:
 
 
 def _varint(number: int) -> bytes:
-    low, high = number & 0x7F, number >> 7
+    low = number & 0x7F
+    high = number >> 7
     return bytes((low | 0x80,)) + _varint(high) if high else bytes((low,))
 
 
 def _grpc_failure(error: CallError, address: str, timeout_s: float) -> str:
     """The failure of a gRPC health check, in the kubelet's words."""
-    code, details = error.code.name, error.details
+    code = error.code.name
+    details = error.details
     if code == "UNIMPLEMENTED":
         protocol = "the grpc health protocol (grpc.health.v1.Health)"
         return f"error: this server does not implement {protocol}: {details}"

@@ -91,7 +91,8 @@ class _Response:
                 if len(self._head) > _HEAD_BYTES_MAX:
                     raise HttpFailure(f"server response headers exceeded {_HEAD_BYTES_MAX} bytes; aborted")
                 return False
-            head, data = bytes(self._head[: end.end()]), bytes(self._head[end.end() :])
+            head = bytes(self._head[: end.end()])
+            data = bytes(self._head[end.end() :])
             self._head.clear()
             self._take_head(head)
         self._body_bytes += len(data)

@@ -50,7 +50,8 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    base, image = dict(context.node.base), context.images.image
+    base = dict(context.node.base)
+    image = context.images.image
     if security.user is not None or security.image_user:
         # The spawner sets the user's, from the container's /etc/passwd.
         base.pop("HOME", None)

@@ -147,11 +147,13 @@ class PodImages:
         return ContainerImages(own, own.layers if is_stacked else (await images.flattened(own),), volumes)
 
     def _secrets(self, pod: core.Pod) -> list[bytes]:
-        look, found = self._context.configs.lookup(pod.metadata.namespace), []
+        look = self._context.configs.lookup(pod.metadata.namespace)
+        found = []
         for reference in pod.spec.imagePullSecrets:
             # As in Kubernetes, the pull is tried without a Secret that is missing.
             with contextlib.suppress(NotKnownYet):
-                if isinstance(secret := look(SECRET, reference.name), core.Secret):
+                secret = look(SECRET, reference.name)
+                if isinstance(secret, core.Secret):
                     found += logins_of(secret)
         return found
 

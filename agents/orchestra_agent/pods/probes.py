@@ -81,7 +81,8 @@ class Prober:
         delay = float(probe.initialDelaySeconds)
         wait = min(_FIRST_EXEC_WAIT_S if probe.handler.HasField("exec") else _FIRST_WAIT_S, period)
         if kind is Probe.LIVENESS:
-            delay, wait = delay or period, period
+            delay = delay or period
+            wait = period
         if delay > age_s:
             await asyncio.sleep(delay - age_s)
         # Failures during the first period are part of starting, unless the manifest sets a delay.

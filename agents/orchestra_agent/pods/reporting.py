@@ -13,7 +13,8 @@ from orchestra_agent.pods.context import WorkerContext
 # The report of a starting pod waits this long. Most pods run by then, which saves the master a write.
 _PENDING_REPORT_S = 0.15
 # Where many pods start at once it waits longer: by this time for each of the others, up to the maximum.
-_FOR_EACH_OTHER_S, _FOR_OTHERS_MAX_S = 0.03, 3.0
+_FOR_EACH_OTHER_S = 0.03
+_FOR_OTHERS_MAX_S = 3.0
 
 
 class StatusReporter:
@@ -31,7 +32,8 @@ class StatusReporter:
 
     def build(self, *, finished: bool = False) -> wire.PodReport:
         """The report with the current status."""
-        facts, meta = StatusFacts(self._context.node.address, self._network.ports), self.pod.metadata
+        facts = StatusFacts(self._context.node.address, self._network.ports)
+        meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())
         return wire.PodReport(
             namespace=meta.namespace,

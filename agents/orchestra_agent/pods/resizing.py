@@ -99,7 +99,8 @@ class Resizing:
         self._launched[container] = run
 
     def _allocate(self) -> None:
-        pod, state = self.pod, self._state
+        pod = self.pod
+        state = self._state
         refused = resize.refusal(pod, self.allocated(), self._context.resources_for(pod.metadata.uid))
         if refused is not None:
             condition = (resize.PENDING, refused.reason, refused.message)
@@ -141,7 +142,8 @@ class Resizing:
 
         Raises: RuntimeFailure.
         """
-        state, after = self._state, self.allocated()
+        state = self._state
+        after = self.allocated()
         pids = self._context.settings.pod_pids_max
         if state.pod_limits is None:
             before = limits_of_pod(resize.with_amounts(self.pod, state, applied=True), pids)
@@ -177,7 +179,8 @@ class Resizing:
 
     async def _limit(self, limits: Limits, c: ContainerState | None = None) -> None:
         """Sets the limits of a container, or else of the pod. Raises: RuntimeFailure, worded for users."""
-        runtime, uid = self._context.runtime, self.pod.metadata.uid
+        runtime = self._context.runtime
+        uid = self.pod.metadata.uid
         group = uid if c is None else f"{uid}/{c.plan.name}/{c.run}"
         subject = "pod" if c is None else f'container "{c.plan.name}"'
         try:

@@ -81,7 +81,8 @@ class Runs:
     async def start(self, order: instructions.Start) -> None:
         """Starts a container. Sends Started or StartFailed."""
         await self._tokens.tried.wait()
-        name, spec = self.name(order.container, order.run), None
+        name = self.name(order.container, order.run)
+        spec = None
         try:
             spec = await self._describe(order, name)
             self._record(order.container, "Normal", "Created", f"Created container: {order.container}")
@@ -94,7 +95,8 @@ class Runs:
             raise
         except RuntimeFailure as error:
             # The manifest's words come first: expanded ones may hold a Secret.
-            container, in_image = self.spec(order.container), spec is not None and spec.root.base == "image"
+            container = self.spec(order.container)
+            in_image = spec is not None and spec.root.base == "image"
             words = container.command or (spec.argv if spec and spec.root.layers else container.args)
             message = explain_start_error(error, words, in_image=in_image)
             await self._tell(events.StartFailed(order.container, order.run, "StartError", message))
@@ -112,7 +114,8 @@ class Runs:
 
         Raises: ImageFailure, and whatever `container_spec` raises.
         """
-        context, network = self._context, self._network
+        context = self._context
+        network = self._network
         if is_proxy(self.pod):
             await context.prepare_proxy(self.pod)
         images = await self._images.fetch(self.pod, self.spec(order.container), order.run)
@@ -156,7 +159,8 @@ class Runs:
         return spec
 
     def _origins(self) -> Origins:
-        context, namespace = self._context, self.pod.metadata.namespace
+        context = self._context
+        namespace = self.pod.metadata.namespace
         variables: Callable[[Iterable[core.Service]], dict[str, str]] = cluster_ip_variables
         if not self._network.has_cluster_ips:
             variables = partial(

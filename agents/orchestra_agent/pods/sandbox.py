@@ -86,7 +86,8 @@ class PodSandbox:
 
     async def _open(self, network: Attachment) -> bool:
         """False when a volume is not ready; `volume_failed` has the reason then."""
-        settings, runtime = self._context.settings, self._context.runtime
+        settings = self._context.settings
+        runtime = self._context.runtime
         # Here and not in the constructor: a full disk raises, and the machine retries.
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
         if not await self._volumes.prepare(self._volume_failed):

@@ -31,7 +31,8 @@ def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_ima
 
 def _hint(program: str, in_image: bool) -> str:
     """A hint for common mistakes."""
-    if len(words := program.split()) > 1:
+    words = program.split()
+    if len(words) > 1:
         return f" (no shell splits it: write {json.dumps(words)})"
     if program.startswith("~"):
         return " (no shell expands ~: write the full path)"

@@ -110,7 +110,8 @@ class StaticPods:
 
     async def run(self) -> None:
         """Syncs at start and whenever the folder changes. Endless."""
-        watch, wait_s = None, None
+        watch = None
+        wait_s = None
         try:
             watch = FolderWatch(self._folder, self.schedule_sync)
         except OSError as error:
@@ -146,7 +147,8 @@ class StaticPods:
             except OSError as error:
                 self._report_bad(path, f"{path}: {error.strerror}")
                 continue
-            worker, known = self._registry.get(uid), self._wanted.get(path)
+            worker = self._registry.get(uid)
+            known = self._wanted.get(path)
             if known is None or known.metadata.uid != uid:
                 known = worker.pod if worker is not None else self._stored(uid)
             if known is not None:

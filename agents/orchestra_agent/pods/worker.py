@@ -168,7 +168,8 @@ class PodWorker(Actor[Message]):
             self._unsubscribe = self._context.configs.subscribe(self._config_changed)
             self._tokens.start()
         if self._started or self._resumes:
-            self._resumes, self._started = False, True
+            self._resumes = False
+            self._started = True
             if self.state.stage is not Stage.OPENING:
                 self._volumes.resume(is_open=self.state.stage is not Stage.CLOSED)
             self.network.reclaim()
@@ -182,7 +183,8 @@ class PodWorker(Actor[Message]):
 
     async def _admit(self) -> events.PodFailed | None:
         """Reserves addresses and ports. Returns the failure of a pod that cannot run here."""
-        runtime, own_network = self._context.runtime, self.network.can_be_own
+        runtime = self._context.runtime
+        own_network = self.network.can_be_own
         rejected = refusal(
             self._pod,
             runtime.isolation,

@@ -13,7 +13,8 @@ from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire
 from orchestra_agent.network.frontends import PROTOCOLS
 
-INGRESS, EGRESS = "ingress", "egress"
+INGRESS = "ingress"
+EGRESS = "egress"
 DIRECTIONS: Final = (INGRESS, EGRESS)
 
 # Each element is a protocol's number, a first port and a last port.
@@ -159,7 +160,8 @@ class Catalog:
             self._by_selector.setdefault(key, set()).add(new)
 
     def _set_group(self, group: str, members: set[_Member] | None) -> None:
-        before, after = self._groups.setdefault(group, set()), members or set()
+        before = self._groups.setdefault(group, set())
+        after = members or set()
         self._change_members(group, before - after, removed=True)
         self._change_members(group, after - before, removed=False)
         if members is None:

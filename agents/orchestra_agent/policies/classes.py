@@ -40,7 +40,9 @@ class Classes:
 
     def of(self, address: str) -> list[int]:
         """Returns the numbers of an address's classes, as the kernel finds them."""
-        found, ip, pieces = [table.ANY_CLASS], ip_address(address), self._sorted
+        found = [table.ANY_CLASS]
+        ip = ip_address(address)
+        pieces = self._sorted
         if number := self.numbers.get(self._members.get(address, frozenset())):
             found.append(number)
         if at := bisect_right(pieces, (ip.version, int(ip), inf)):

@@ -13,11 +13,13 @@ from orchestra.base.records import dataclass
 from orchestra_agent.network.base_rules import PROTOCOL_NAMES
 
 # A pod's reports name so many peers at a time, and so many ports of one peer. More than that is a scan.
-_PEERS_MAX, _PORTS_MAX = 8, 4
+_PEERS_MAX = 8
+_PORTS_MAX = 4
 # The same drop is reported again after this time, with all packets since.
 _REPEAT_S: Final = 30.0
 # The reports that a pod and the node may make at once, and the seconds after which they may make one more.
-_POD_RATE, _NODE_RATE = (12, 15.0), (100, 2.0)
+_POD_RATE = (12, 15.0)
+_NODE_RATE = (100, 2.0)
 
 
 class Drop(NamedTuple):
@@ -78,7 +80,8 @@ class Tally:
         scan = drop._replace(protocol=0, port=0)
         ports = [each for each in waiting if each[:2] == drop[:2]]
         if scan in waiting or (drop not in waiting and len(ports) >= _PORTS_MAX):
-            drop, packets = scan, packets + sum(map(waiting.pop, ports))
+            drop = scan
+            packets = packets + sum(map(waiting.pop, ports))
         waiting[drop] += packets
 
     def due(self, uids: Collection[str], now: float) -> Iterator[tuple[str, Drop, int]]:

@@ -35,7 +35,9 @@ _SAVE_GROUPS_S: Final = 30.0
 _READ_DROPS_S: Final = 2.0
 # The search for forbidden connections waits this long for further changes. Afterwards it rests ten times as
 # long as it took, and at least a second.
-_SEARCH_WAIT_S, _SEARCH_REST_S, _SEARCH_REST_FACTOR = 0.2, 1.0, 10
+_SEARCH_WAIT_S = 0.2
+_SEARCH_REST_S = 1.0
+_SEARCH_REST_FACTOR = 10
 
 
 class Enforcer:
@@ -88,7 +90,8 @@ class Enforcer:
         version = self._catalog.version
         self._catalog.apply(orders, is_whole=is_whole)
         if is_whole and not self._is_current:
-            self._inherited, self._is_waiting = (), False
+            self._inherited = ()
+            self._is_waiting = False
             self._is_current = self._has_old_tables = True
         # A pod must not be on the disk before its policies are.
         if is_whole or version != self._catalog.version:
@@ -123,7 +126,8 @@ class Enforcer:
             self._layout = layout
             if layout is None and self._sets is not None:
                 self._sets.close()
-                self._sets, self.error = None, ""
+                self._sets = None
+                self.error = ""
 
     async def enforce(self, uid: str) -> None:
         """Returns once the policies of a pod are in force. Raises: OSError, with the reason."""
@@ -185,14 +189,16 @@ class Enforcer:
             self._isolates.set()
 
     async def _rebuild(self, layout: Layout, sets: Sets) -> None:
-        self._installer, self._has_old_tables = None, True
+        self._installer = None
+        self._has_old_tables = True
         if not self._is_needed():
             return
         made = Installer(layout, sets)
         await in_thread(made.create)
         # What nft has just done is no other program's change.
         self._read_notifications()
-        self._installer, self._is_touched = made, False
+        self._installer = made
+        self._is_touched = False
         try:
             await self._update(made, everything=True)
         except OSError:
@@ -230,7 +236,8 @@ class Enforcer:
 
     async def _follow(self) -> None:
         with contextlib.ExitStack() as stack:
-            backoff, is_listening = Backoff(*_RETRY_MS), False
+            backoff = Backoff(*_RETRY_MS)
+            is_listening = False
             while True:
                 await self._wait_for_work()
                 if self._layout is not None and not is_listening:
@@ -243,7 +250,8 @@ class Enforcer:
                     is_listening = self._is_doubted = True
                 if is_damaged := self._is_damaged():
                     log.warning("the network policies' table is gone or changed: making a new one")
-                    self._is_touched, self._is_waiting = True, False
+                    self._is_touched = True
+                    self._is_waiting = False
                 await self.sync()
                 if self.error:
                     await asyncio.sleep(backoff.next_ms() / 1000)
@@ -290,7 +298,8 @@ class Enforcer:
         while await self._is_narrowed.wait():
             await asyncio.sleep(_SEARCH_WAIT_S)
             self._is_narrowed.clear()
-            current, began = self._installer, time.monotonic()
+            current = self._installer
+            began = time.monotonic()
             # Stored groups may be out of date, and a connection that has been ended does not come back.
             if current is None or not self._is_current:
                 continue
@@ -308,7 +317,8 @@ class Enforcer:
         while await self._isolates.wait():
             await asyncio.sleep(_READ_DROPS_S)
             async with self._working:
-                if (current := self._installer) is None or not current.model.isolates:
+                current = self._installer
+                if current is None or not current.model.isolates:
                     self._isolates.clear()
                     # Drops that are still waiting must not be blamed on a later policy.
                     tally = Tally()

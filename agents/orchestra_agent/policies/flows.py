@@ -65,7 +65,8 @@ class Judge:
 @netns.of_node
 def suspects(layout: Layout, model: Model) -> list[Flow]:
     """Returns the flows that seem forbidden. Another thread may change the model meanwhile."""
-    judge, found = Judge(layout, model), []
+    judge = Judge(layout, model)
+    found = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
             for body in conntrack.entries(kernel, family_of(family.gateway)):

@@ -76,7 +76,8 @@ class Model:
             changes += self._classes.set_ranges(wanted.ranges)
         profiles = self._update_profiles(wanted)
         self.refusals = {pod: each.refusal for (pod, _), each in profiles.items() if each.refusal}
-        before, rows = self._rows, {side: each.row for side, each in profiles.items() if each.is_isolated}
+        before = self._rows
+        rows = {side: each.row for side, each in profiles.items() if each.is_isolated}
         cells = _changed_cells(before, rows)
         numbers = self._numbers
         changes += self._number_ports(cell for found in cells.values() for cell in found)
@@ -87,8 +88,10 @@ class Model:
 
     def _update_profiles(self, wanted: Wanted) -> dict[_Side, Profile]:
         keys = {(pod, each): (subject, each) for pod, subject in wanted.pods.items() for each in DIRECTIONS}
-        used, has_changed = dict.fromkeys(keys.values()), wanted.version != self._version
-        self._version, refused = wanted.version, self._classes.refused
+        used = dict.fromkeys(keys.values())
+        has_changed = wanted.version != self._version
+        self._version = wanted.version
+        refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
         born, gone = self._classes.take_news()
         known, self._profiles = self._profiles, {}
@@ -137,7 +140,8 @@ class Model:
         deleted: list[Element] = []
         added: list[Element] = []
         for number, old, new in cells:
-            was, now = before[old] if old else 0, self._numbers[new] if new else 0
+            was = before[old] if old else 0
+            now = self._numbers[new] if new else 0
             if was != now:
                 key = table.number_key(number) + device
                 if was:
@@ -164,7 +168,8 @@ def _changed_cells(before: Mapping[_Side, Row], after: Mapping[_Side, Row]) -> d
     # The pods of a profile share their rows, and so the difference.
     known: dict[tuple[int, int], list[_Cell]] = {}
     for side in before.keys() | after.keys():
-        old, new = before.get(side, nothing), after.get(side, nothing)
+        old = before.get(side, nothing)
+        new = after.get(side, nothing)
         if old is not new:
             if (pair := (id(old), id(new))) not in known:
                 cells = ((number, old.get(number), new.get(number)) for number in old.keys() | new.keys())

@@ -68,7 +68,9 @@ class Profile:
 
     def refuse(self, why: str) -> None:
         """Allows nothing from now on."""
-        self.refusal, self.row, self.port_sets = why, {}, frozenset()
+        self.refusal = why
+        self.row = {}
+        self.port_sets = frozenset()
 
     def _set_row(self, row: Row) -> None:
         if len(row) > CLASSES_MAX:
@@ -76,7 +78,8 @@ class Profile:
         port_sets = frozenset(row.values())
         if not port_sets <= self.port_sets and sum(map(_weight, port_sets)) > ELEMENTS_MAX:
             raise _TooLarge(_TOO_MANY)
-        self.row, self.port_sets = row, port_sets
+        self.row = row
+        self.port_sets = port_sets
 
     def _ports(self, peers: Class, merged: dict[frozenset[Ports], Ports]) -> Ports:
         """Returns the ports of a class. `merged` has the results for the classes before it."""

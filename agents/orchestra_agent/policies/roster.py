@@ -38,7 +38,10 @@ class Roster:
         subject = self._catalog.subject(pod)
         entry = self._entries.setdefault(pod.metadata.uid, Entry(pod, None, None))
         before = entry.number, entry.subject
-        entry.pod, entry.number, entry.subject, entry.is_pinned = pod, number, subject, False
+        entry.pod = pod
+        entry.number = number
+        entry.subject = subject
+        entry.is_pinned = False
         return before != (number, subject) and any((before[1], subject))
 
     def is_placed(self, uid: str) -> bool:
@@ -83,7 +86,8 @@ class Roster:
 
     def _match(self) -> None:
         if self._version != self._catalog.version:
-            self._version, self._ranges = self._catalog.version, None
+            self._version = self._catalog.version
+            self._ranges = None
             for entry in self._entries.values():
                 if not entry.is_pinned:
                     entry.subject = self._catalog.subject(entry.pod)

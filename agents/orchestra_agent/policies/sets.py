@@ -15,9 +15,13 @@ from orchestra_agent.policies.table import LAST_KEY, NOTHING, VALUE, Change, Ele
 _NFTABLES: Final = 10
 _DELTABLE, _NEWSETELEM, _DELSETELEM = (_NFTABLES << 8 | each for each in (2, 12, 14))
 _CREATE: Final = 0x400
-_TABLE, _SET, _ELEMENTS = 1, 2, 3
+_TABLE = 1
+_SET = 2
+_ELEMENTS = 3
 _ELEMENT = _KEY = _DATA = 1
-_EXPRESSION, _EXPRESSION_DATA, _PACKETS = 7, 2, 2
+_EXPRESSION = 7
+_EXPRESSION_DATA = 2
+_PACKETS = 2
 _HEAD: Final = bytes((INET, 0, 0, 0))
 # An attribute holds 64 KiB. The number is even, so that the two ends of a range stay together.
 _PER_MESSAGE: Final = 400
@@ -64,11 +68,14 @@ class Sets(Netlink):
 
 
 def _batches(requests: Sequence[Request], room: int) -> Iterator[Sequence[Request]]:
-    first, size = 0, 64
+    first = 0
+    size = 64
     for at, (_, _, body) in enumerate(requests):
-        if (size := size + len(body) + 16) > room and at > first:
+        size = size + len(body) + 16
+        if size > room and at > first:
             yield requests[first:at]
-            first, size = at, len(body) + 80
+            first = at
+            size = len(body) + 80
     yield requests[first:]
 
 

@@ -32,7 +32,10 @@ ALL_PORTS: Final = 0xFFFFFFFF
 MAIN_CHAIN: Final = "routed"
 VERSIONS: Final = (4, 6)
 # What the second part of an element is. Source: linux/netfilter/nf_tables.h, NFTA_SET_ELEM_*.
-NOTHING, VALUE, FLAGS, LAST_KEY = 0, 2, 3, 10
+NOTHING = 0
+VALUE = 2
+FLAGS = 3
+LAST_KEY = 10
 _INTERVAL_END: Final = (1).to_bytes(4, "big")
 # Shorter ranges of ports are entered one by one, because a hash table is faster to search and to change.
 _RANGE_MIN: Final = 9
@@ -152,7 +155,8 @@ def _sets() -> str:
 
 def _from_proxy(family: Family) -> str:
     """Matches the proxy's address of every node, because several nodes may share this kernel."""
-    ip, last = keyword(family.version), family.own.hostmask
+    ip = keyword(family.version)
+    last = family.own.hostmask
     return f"meta iif 0 {ip} saddr {family.pods} {ip} saddr & {last} == {last} goto arriving"
 
 
@@ -213,10 +217,12 @@ def _judging(chain: str, direction: str, port: str, onward: str) -> str:
         f"meta l4proto {number} meta priority . {port} @{name}_ranges goto {onward}"
         for number, name in PROTOCOL_NAMES.items()
     )
-    classes, counts = [], []
+    classes = []
+    counts = []
     for version in VERSIONS:
         address = f"{keyword(version)} {other}"
-        key, dropped = f"{device} . {address} . meta l4proto . {port}", f"@{direction}_dropped{version}"
+        key = f"{device} . {address} . meta l4proto . {port}"
+        dropped = f"@{direction}_dropped{version}"
         classes += [
             f"meta priority set {address} map @{name}{version} jump {chain}_ports"
             for name in ("members", "ranges")

@@ -33,7 +33,8 @@ log = get_logger("agent.network")
 
 _TUNNEL: Final = "tunnel"
 _NAME_CHARS: Final = 8
-_TRIES, _PAUSE_S = 20, 0.05
+_TRIES = 20
+_PAUSE_S = 0.05
 _ANSWER_S: Final = 60.0
 _AGAIN_S: Final = 5.0
 

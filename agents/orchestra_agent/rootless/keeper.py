@@ -47,7 +47,8 @@ class _Keeper:
         self._poll = select.poll()
         self._poll.register(listener, select.POLLIN)
         # A descriptor of the running slirp4netns, or else why it does not run.
-        self._uplink, self._error = -1, ""
+        self._uplink = -1
+        self._error = ""
 
     def run(self) -> None:
         self._start_uplink()
@@ -74,7 +75,8 @@ class _Keeper:
         except OSError as error:
             self._error = str(error)
         else:
-            self._uplink, self._error = syscalls.pidfd_open(self._process.pid), ""
+            self._uplink = syscalls.pidfd_open(self._process.pid)
+            self._error = ""
             self._poll.register(self._uplink, select.POLLIN)
 
     def _greet(self, agent: socket.socket) -> None:

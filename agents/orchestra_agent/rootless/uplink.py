@@ -26,10 +26,12 @@ from orchestra_agent.runtime.spawner import syscalls
 _DEVICE: Final = "tap0"
 # Link-local addresses, so that they hide no network that pods may need.
 _RANGE: Final = IPv4Network("169.254.79.0/24")
-_ROUTER, ADDRESS = _RANGE[2], _RANGE[100]
+_ROUTER = _RANGE[2]
+ADDRESS = _RANGE[100]
 # slirp4netns handles one packet at a time, so large ones are several times as fast. The tunnel's packets
 # have to fit the machine's network.
-_MTU, _TUNNEL_MTU = 65520, 1500
+_MTU = 65520
+_TUNNEL_MTU = 1500
 _START_S: Final = 30.0
 # slirp4netns takes the addresses of its range for the machine's 127.0.0.1.
 _GUARD: Final = f"""table ip orchestra-uplink {{

@@ -111,7 +111,8 @@ def _expect(answers: int) -> None:
 def _map(pid: int) -> None:
     firsts = (os.getuid(), os.getgid())
     for name, first, ranges in zip(("newuidmap", "newgidmap"), firsts, rootless.own_ranges(), strict=True):
-        words, inside = [rootless.program(name), pid, 0, first, 1], 1
+        words = [rootless.program(name), pid, 0, first, 1]
+        inside = 1
         for each in ranges:
             words += [inside, *each]
             inside += each.size

@@ -57,7 +57,8 @@ class SpawnerClient:
         """Sends a request and returns its reply. Raises: RuntimeLost, RequestTimeout, RuntimeFailure."""
         if self._lost:
             raise RuntimeLost(self._lost)
-        number, reply = next(self._ids), asyncio.get_running_loop().create_future()
+        number = next(self._ids)
+        reply = asyncio.get_running_loop().create_future()
         self._pending[number] = reply
         try:
             self._send(number, op, fields)

@@ -30,7 +30,8 @@ _CONFIGURATION = Path("/etc/orchestra")
 _POD_LOGS = Path("/var/log/pods")
 _SPAWNER = Path(spawner.__file__).parent
 # A killed process ends when it gets a processor, which takes a while on a busy machine.
-_KILL_TIMEOUT_S, _KILL_PAUSE_S = 10.0, 0.002
+_KILL_TIMEOUT_S = 10.0
+_KILL_PAUSE_S = 0.002
 # Descriptors that a new spawner keeps open for as long as it lives.
 HELD_BY_SPAWNER: list[int] = []
 
@@ -74,7 +75,8 @@ class SpawnerFiles:
         Without it a dead spawner's processes cannot be found, and masters take the agent for another
         machine's. So there are two files, and one of them may be damaged.
         """
-        plain, checked = _read_words(self.tag), _read_words(self.tag_copy)
+        plain = _read_words(self.tag)
+        checked = _read_words(self.tag_copy)
         if len(checked) == 2 and checked == _with_checksum(checked[0]):
             tag = checked[0]
         elif len(plain) == 1 and plain[0].isdecimal():
@@ -137,7 +139,8 @@ def clear_leftovers(data_dir: Path) -> int:
     killed: set[int] = set()
     give_up = time.monotonic() + _KILL_TIMEOUT_S
     while time.monotonic() < give_up:
-        found, spawners = process_tags.leftovers(node_tag), process_tags.spawners(node_tag)
+        found = process_tags.leftovers(node_tag)
+        spawners = process_tags.spawners(node_tag)
         if not found and not spawners:
             break
         for pid in (*spawners, *found):

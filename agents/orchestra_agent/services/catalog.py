@@ -70,7 +70,8 @@ class ServiceCatalog:
     def set_slice(self, found: discovery.EndpointSlice) -> None:
         """Adds or replaces an EndpointSlice, and tells the subscribers."""
         meta = found.metadata
-        own, key = (meta.namespace, meta.name), (meta.namespace, meta.labels.get(SERVICE_NAME_LABEL, ""))
+        own = (meta.namespace, meta.name)
+        key = (meta.namespace, meta.labels.get(SERVICE_NAME_LABEL, ""))
         if self._service_of_slice.get(own, key) != key:
             self.remove_slice(*own)
         self._service_of_slice[own] = key

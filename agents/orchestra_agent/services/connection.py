@@ -185,13 +185,15 @@ class Connection:
         client = str(peer[0]) if peer else ""
         tried: set[Address] = set()
         while not transport.is_closing():
-            if (gate := self._balancer.gate) is not None and gate.holds:
+            gate = self._balancer.gate
+            if gate is not None and gate.holds:
                 if not await gate.hold(transport):
                     transport.abort()
                     return
                 self.client.read_again()
                 # A pod that has just started gets all held connections at once, and may overlook one.
-                begun, patience_s = loop.time(), _FIND_S if self._balancer.route.addresses else 0
+                begun = loop.time()
+                patience_s = _FIND_S if self._balancer.route.addresses else 0
                 tried.clear()
                 continue
             if (now := loop.time()) > begun + _FIND_S:
@@ -252,7 +254,8 @@ class Connection:
         self._balancer.disconnected(address)
 
     def _join(self, backend: _Backend, address: Address, transport: asyncio.Transport) -> None:
-        self._backend, self._address = backend, address
+        self._backend = backend
+        self._address = address
         if backend.transport is None:
             # It has closed the connection already. The client still gets what it sent.
             self._release(address)

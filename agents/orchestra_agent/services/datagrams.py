@@ -49,7 +49,8 @@ class Flows:
         self._used.pop(flow, None)
 
     def _expire(self) -> None:
-        loop, self._timer = asyncio.get_running_loop(), None
+        loop = asyncio.get_running_loop()
+        self._timer = None
         while self._used:
             oldest, used_at = next(iter(self._used.items()))
             if used_at + _IDLE_S > loop.time():
@@ -101,7 +102,8 @@ class DatagramPort:
         return flow
 
     def _flow_of(self, client: Any) -> "_Flow | None":
-        balancer, flow = self._balancer(), self.clients.get(client)
+        balancer = self._balancer()
+        flow = self.clients.get(client)
         if balancer is None:
             return None
         if flow is not None:

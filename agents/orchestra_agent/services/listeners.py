@@ -120,7 +120,8 @@ class NodePortListeners:
         if now - self._reported.get(place, -math.inf) < REPORT_AGAIN_S:
             return
         self._reported[place] = now
-        host, why = place.host or self._address, error.strerror or str(error)
+        host = place.host or self._address
+        why = error.strerror or str(error)
         if error.errno == errno.EADDRINUSE:
             program = await asyncio.to_thread(program_on_port, host, place.port, place.protocol)
             why = f"{program or 'another program'} listens there"

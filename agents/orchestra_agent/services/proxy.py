@@ -162,14 +162,16 @@ class NodePortProxy:
         for place in self._ports_of.get(key, set()) - set(wanted):
             # Another Service may have the port by now.
             if place in self._balancers and self._balancers[place].route.service == key:
-                removed, self._places_changed = self._balancers.pop(place), True
+                removed = self._balancers.pop(place)
+                self._places_changed = True
                 answers += removed.first_answers(removed.route.addresses)
                 if removed.gate is not None:
                     self.sleeping.forget(removed)
         for place, route in wanted.items():
             balancer = self._balancers.get(place)
             if balancer is None:
-                self._balancers[place], self._places_changed = Balancer(route, self._rng), True
+                self._balancers[place] = Balancer(route, self._rng)
+                self._places_changed = True
             else:
                 left = set(balancer.route.addresses) - set(route.addresses)
                 self._places_changed |= route.listens != balancer.route.listens

@@ -79,7 +79,8 @@ def routes_of(
 
     `offline` is passed on to `endpoints_of`, which explains it.
     """
-    spec, key = service.spec, (service.metadata.namespace, service.metadata.name)
+    spec = service.spec
+    key = (service.metadata.namespace, service.metadata.name)
     routes = []
     for place, port in node_ports(service) if places is None else places:
         local = (spec.internalTrafficPolicy if place.host else spec.externalTrafficPolicy) == "Local"

@@ -17,12 +17,14 @@ from orchestra_agent.sleepers.gates import Gate, HeldConnections
 from orchestra_agent.sleepers.sleepers import REPEAT_S, Sleepers
 
 # The bytes of the held datagrams of one port, and of all ports.
-PORT_BYTES_MAX, _BYTES_MAX = 256 << 10, 4 << 20
+PORT_BYTES_MAX = 256 << 10
+_BYTES_MAX = 4 << 20
 # What a held datagram takes beside its content.
 OVERHEAD_BYTES: Final = 512
 # The first and the longest wait for the refusal of a datagram. Linux sends another machine six refusals at
 # once, and then one a second.
-_HASTE_S, _PAUSE_S = 0.01, 1.1
+_HASTE_S = 0.01
+_PAUSE_S = 1.1
 
 
 class _Datagram(NamedTuple):
@@ -88,7 +90,8 @@ class SleepingPorts:
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how long the proxy has carried nothing for each Service that it has ever served."""
-        now, found = self._now(), {}
+        now = self._now()
+        found = {}
         for service in services:
             namespace, _, name = service.partition("/")
             # Where a pod has taken the proxy's port, its connections pass unseen.

@@ -19,7 +19,8 @@ from orchestra_agent.sleepers.sleepers import REPEAT_S
 HELD_MAX: Final = 2048
 HELD_PER_SERVICE_MAX: Final = 1024
 # Connections pass in batches, because a pod's queue of connections to accept often has only 128 places.
-_BATCH, _BATCH_PAUSE_S = 50, 0.01
+_BATCH = 50
+_BATCH_PAUSE_S = 0.01
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
@@ -117,7 +118,9 @@ class Gate:
         self, is_asleep: bool, endpoints: Collection[tuple[str, int]], sources: Collection[str] = ()
     ) -> None:
         """Takes the port's state. `sources` are the addresses from which the proxy connects to endpoints."""
-        self.is_asleep, self._endpoints, self._sources = is_asleep, endpoints, sources
+        self.is_asleep = is_asleep
+        self._endpoints = endpoints
+        self._sources = sources
         if is_asleep or not (self.is_shut and self.waiting and endpoints):
             self._stop_trying()
             self.is_shut = is_asleep
@@ -170,7 +173,8 @@ class Gate:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._room.hold_s):
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
-        self.is_shut, self._trying = False, None
+        self.is_shut = False
+        self._trying = None
         self._opened()
 
 

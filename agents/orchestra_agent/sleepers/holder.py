@@ -160,7 +160,8 @@ class Holder:
             return {}
         if self._attached is None or not self._kernel.is_current:
             return dict.fromkeys(services, 0)
-        rules, watched = self._attached[1], {}
+        rules = self._attached[1]
+        watched = {}
         for service in services:
             key = (service.partition("/")[0], service.partition("/")[2])
             slices = self._catalog.slices(key)

@@ -10,7 +10,8 @@ from typing import Final
 from orchestra_agent.kernel import netns
 
 # The shortest and the longest pause between two tries of a pod that does not listen yet.
-_HASTE_S, _PAUSE_S = 0.002, 0.1
+_HASTE_S = 0.002
+_PAUSE_S = 0.1
 _CONNECT_S: Final = 0.3
 
 
@@ -22,7 +23,8 @@ async def until_listening(
 ) -> None:
     """Tries the endpoints in turn, from one of `sources`, until one does not refuse or none is left."""
     now = asyncio.get_running_loop().time
-    begun, tries = now(), 0
+    begun = now()
+    tries = 0
     while (found := sorted(endpoints())) and await _refuses(*found[tries % len(found)], sources, connect_s):
         tries += 1
         await asyncio.sleep(min(max((now() - begun) / 20, _HASTE_S), _PAUSE_S))
@@ -45,7 +47,8 @@ async def _refuses(host: str, port: int, sources: Collection[str], connect_s: fl
 
 
 async def _writable(probe: socket.socket, seconds: float) -> None:
-    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
     loop.add_writer(probe.fileno(), ready.set)
     try:
         with contextlib.suppress(TimeoutError):

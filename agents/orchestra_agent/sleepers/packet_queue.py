@@ -26,17 +26,29 @@ from orchestra_agent.network.sleep_rules import QUEUE_CHAIN
 from orchestra_agent.sleepers.waiting_room import PACKETS_MAX, Packet
 
 _PACKET, _VERDICT, _CONFIG = (3 << 8 | each for each in range(3))
-_COMMAND, _PARAMETERS, _LENGTH, _MASK, _FLAGS = 1, 2, 3, 4, 5
-_BIND, _COPY_PACKET, _KEEP_LARGE = 1, 2, 4
-_PACKET_HEADER, _VERDICT_HEADER, _PAYLOAD, _WHOLE_SIZE = 1, 2, 10, 13
+_COMMAND = 1
+_PARAMETERS = 2
+_LENGTH = 3
+_MASK = 4
+_FLAGS = 5
+_BIND = 1
+_COPY_PACKET = 2
+_KEEP_LARGE = 4
+_PACKET_HEADER = 1
+_VERDICT_HEADER = 2
+_PAYLOAD = 10
+_WHOLE_SIZE = 13
 _PREROUTING: Final = 0
 # The agent gets this much of each packet, which has room for IPv6's extension headers.
 _COPIED_BYTES: Final = 256
 _EXTENSION_HEADERS: Final = (0, 43, 60)
 # Other programs count their queues from 0. A node's first choice depends on its name.
-_FIRST_NUMBER, _NUMBERS, _ATTEMPTS = 0x4F52, 8192, 64
+_FIRST_NUMBER = 0x4F52
+_NUMBERS = 8192
+_ATTEMPTS = 64
 _BUFFER_BYTES: Final = 4 << 20
-_NEW_RULE, _APPEND = 10 << 8 | 6, 0xC00
+_NEW_RULE = 10 << 8 | 6
+_APPEND = 0xC00
 
 
 class Verdict(IntEnum):
@@ -100,9 +112,15 @@ class PacketQueue(Netlink):
 
 def _decode(number: int, start: bytes, size: int, *, is_forwarded: bool) -> Packet:
     if start[0] >> 4 == 4:
-        protocol, at, source, destination = start[9], (start[0] & 15) * 4, start[12:16], start[16:20]
+        protocol = start[9]
+        at = (start[0] & 15) * 4
+        source = start[12:16]
+        destination = start[16:20]
     else:
-        protocol, at, source, destination = start[6], 40, start[8:24], start[24:40]
+        protocol = start[6]
+        at = 40
+        source = start[8:24]
+        destination = start[24:40]
         while protocol in _EXTENSION_HEADERS:
             protocol, at = start[at], at + 8 + start[at + 1] * 8
     source_port, port = struct.unpack_from("!HH", start, at)
@@ -113,7 +131,8 @@ def _decode(number: int, start: bytes, size: int, *, is_forwarded: bool) -> Pack
 @netns.of_node
 def open_queue(layout: Layout) -> PacketQueue:
     """Makes a queue, and leads the packets for sleeping Services in the node's tables to it."""
-    queue, table = PacketQueue(layout), layout.names.table
+    queue = PacketQueue(layout)
+    table = layout.names.table
     try:
         try:
             nftables.commit(

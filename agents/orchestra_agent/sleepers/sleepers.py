@@ -82,7 +82,8 @@ class Sleepers:
         except OSError as error:
             log.warning("cannot measure the use of Services, so their pods stay awake", why=repr(error))
             return dict.fromkeys(services, 0)
-        now, found = self._now(), dict.fromkeys(services, 0)
+        now = self._now()
+        found = dict.fromkeys(services, 0)
         for service in watched:
             if service in self._unused_since and not self._is_held(service):
                 own = int((now - self._unused_since[service]) * 1000)

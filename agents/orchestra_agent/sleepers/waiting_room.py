@@ -10,8 +10,10 @@ from orchestra_agent.network.frontends import PROTOCOLS, Frontend
 from orchestra_agent.services.catalog import Key
 
 # The limits for one Service, and for the node.
-SERVICE_PACKETS_MAX, PACKETS_MAX = 1024, 4096
-SERVICE_BYTES_MAX, BYTES_MAX = 1 << 20, 4 << 20
+SERVICE_PACKETS_MAX = 1024
+PACKETS_MAX = 4096
+SERVICE_BYTES_MAX = 1 << 20
+BYTES_MAX = 4 << 20
 _UDP: Final = PROTOCOLS["UDP"]
 
 
@@ -70,7 +72,9 @@ class WaitingRoom:
                 del self._lines[service]
             return [packet]
         line.packets[name] = packet, deadline
-        line.size, self._size, self._count = line.size + size, self._size + size, self._count + count
+        line.size = line.size + size
+        self._size = self._size + size
+        self._count = self._count + count
         return [] if earlier is None else [earlier]
 
     def frontends(self, service: Key) -> set[Frontend]:
@@ -94,7 +98,9 @@ class WaitingRoom:
         line = self._lines[service]
         found = [line.packets.pop(name)[0] for name in names]
         size = sum(each.size for each in found)
-        line.size, self._size, self._count = line.size - size, self._size - size, self._count - len(found)
+        line.size = line.size - size
+        self._size = self._size - size
+        self._count = self._count - len(found)
         if not line.packets:
             del self._lines[service]
         return found

@@ -76,7 +76,8 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
 
     Raises: OrchestraError if it does not run, or takes no input and the client wants to send some.
     """
-    asked, container = request.attach, request.container
+    asked = request.attach
+    container = request.container
     state = worker.state.container(container)
     if state is None or state.live or not (asked.from_start and state.run):
         name = running(worker, container)

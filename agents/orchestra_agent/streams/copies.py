@@ -81,7 +81,8 @@ class _Pause:
     """The agent's part in the pause of a volume's pods: it names their processes, and spares their probes."""
 
     def __init__(self, context: WorkerContext, volume: str) -> None:
-        self._context, self._volume = context, volume
+        self._context = context
+        self._volume = volume
         self._paused = contextlib.ExitStack()
         self.lock = context.settings.data_dir / freezer.LOCK_FILE
 
@@ -102,7 +103,9 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
 
     Raises: OrchestraError.
     """
-    command, catalog, settings = CopyCommand.FromString(encoded), context.volumes, context.settings
+    command = CopyCommand.FromString(encoded)
+    catalog = context.volumes
+    settings = context.settings
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, settings.name)

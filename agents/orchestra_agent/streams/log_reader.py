@@ -75,7 +75,8 @@ class _Reader:
         if query.at is not None:
             self._seek_to(query.at)
             return
-        index, offset = (0, 0)
+        index = 0
+        offset = 0
         if query.tail_lines >= 0:
             index, offset = start_of_tail(self._files, query.tail_lines, self._size)
         for _ in range(index):

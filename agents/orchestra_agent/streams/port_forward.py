@@ -59,7 +59,8 @@ async def _carry(call: StreamCall, link: socket.socket) -> None:
 
 async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.socket:
     """Connects to where a declared container port listens, or to a port that is not declared."""
-    network, port = worker.network, asked.port
+    network = worker.network
+    port = asked.port
     address = network.addresses[0]
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]

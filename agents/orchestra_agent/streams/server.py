@@ -41,7 +41,8 @@ class StreamServer:
     def __init__(
         self, find: Callable[[str], PodWorker | None], images: Images, context: Callable[[], WorkerContext]
     ) -> None:
-        self._images, self._context = images, context
+        self._images = images
+        self._context = context
         self._find = find
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._of_masters: set[asyncio.Task[None]] = set()

@@ -76,7 +76,8 @@ class VolumeCatalog:
 
         Nothing is done with such a volume until the master has caught up.
         """
-        listed, held = self.volumes.get(name), self.held.get(name)
+        listed = self.volumes.get(name)
+        held = self.held.get(name)
         if not self.is_current or listed is None or held is None or name in self.erased:
             return False
         return version_of(held) > version_of(listed)
@@ -95,15 +96,18 @@ class VolumeCatalog:
 
     def start_list(self) -> None:
         """Expects the initial list of a new session, which replaces everything once it is complete."""
-        self._listed, self.is_current = VolumeCatalog(), False
+        self._listed = VolumeCatalog()
+        self.is_current = False
 
     def handle(self, orders: wire.Orders) -> None:
         """Takes the orders that are about volumes and claims."""
         target = self._listed or self
         taken = sum(target._take(order) for order in orders.orders)
         if orders.synced:
-            self.volumes, self.claims = target.volumes, target.claims
-            self._listed, self.is_current = None, True
+            self.volumes = target.volumes
+            self.claims = target.claims
+            self._listed = None
+            self.is_current = True
         if orders.synced or (taken and target is self):
             self._notify()
 

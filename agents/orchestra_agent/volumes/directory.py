@@ -117,7 +117,8 @@ class PodDirectory:
 
     def disk_use(self) -> DiskUse:
         """What the pod's files take, with its logs. Blocks."""
-        own, folder = disk_use(self.path), node_logs.published(self.logs)
+        own = disk_use(self.path)
+        folder = node_logs.published(self.logs)
         logs = DiskUse() if folder is None else disk_use(folder)
         return DiskUse(own.size + logs.size, own.files + logs.files)
 

@@ -40,7 +40,8 @@ class DiskFolders:
         self._data_dir = data_dir.absolute()
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
         # At most one thread provides and one erases, so that many volumes leave threads to the pods.
-        self._providing, self._erasing = asyncio.Lock(), asyncio.Lock()
+        self._providing = asyncio.Lock()
+        self._erasing = asyncio.Lock()
 
     async def provide(self, volume: storage.PersistentVolume) -> bool:
         """Makes a new volume's folder and sets its size. Returns whether a quota enforces the size."""

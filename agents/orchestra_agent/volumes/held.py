@@ -50,7 +50,10 @@ class HeldVolumes:
     def __init__(
         self, node: str, data_dir: Path, catalog: VolumeCatalog, report: Callable[[wire.VolumeReport], None]
     ) -> None:
-        self._node, self._data_dir, self._catalog, self._report = node, data_dir, catalog, report
+        self._node = node
+        self._data_dir = data_dir
+        self._catalog = catalog
+        self._report = report
         self._folder = data_dir / FOLDER
         # The master's list, and each volume of it, as they were last looked at.
         self._list: object = None
@@ -91,7 +94,8 @@ class HeldVolumes:
                 self._heard(name, volume)
 
     def _heard(self, name: str, volume: storage.PersistentVolume) -> None:
-        catalog, held = self._catalog, self._catalog.held.get(name)
+        catalog = self._catalog
+        held = self._catalog.held.get(name)
         catalog.erased.discard(name)
         if held and volumes.is_to_erase(held):
             if held.metadata.uid == volume.metadata.uid and not self._has_data(held):
@@ -119,7 +123,8 @@ class HeldVolumes:
         )
 
     def _forget_oldest(self) -> None:
-        held, listed = self._catalog.held, self._catalog.volumes
+        held = self._catalog.held
+        listed = self._catalog.volumes
         if len(held) - len(listed) > _GONE_MAX:
             gone = [
                 name for name in held if name not in listed and not os.path.exists(self._home(held[name]))

@@ -34,7 +34,8 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
 
     Raises: VolumeFailure if it is not of its type.
     """
-    path, kind = Path(source.path), source.type
+    path = Path(source.path)
+    kind = source.type
     try:
         if kind in _MAKES_DIRECTORY and not path.exists():
             path.mkdir(mode=0o755, parents=True, exist_ok=True)

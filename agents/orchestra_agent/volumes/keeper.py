@@ -19,7 +19,8 @@ from orchestra_agent.volumes.failures import VolumeFailure, in_words
 
 log = get_logger("agent.volumes")
 
-_RETRY_MS, _RETRY_MAX_MS = 500, 30_000
+_RETRY_MS = 500
+_RETRY_MAX_MS = 30_000
 
 
 class Folders(Protocol):

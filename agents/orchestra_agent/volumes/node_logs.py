@@ -20,7 +20,8 @@ from orchestra_agent.volumes.removal import remove_tree
 log = get_logger("agent.volumes")
 
 MACHINE_LOGS: Final = Path("/var/log")
-_PODS, _CONTAINERS = "pods", "containers"
+_PODS = "pods"
+_CONTAINERS = "containers"
 _NAME_MAX: Final = 255
 
 
@@ -81,7 +82,8 @@ def name_run(folder: Path, container: str, file: str, container_id: str) -> None
 
 def forget_runs(folder: Path, *, all_of_them: bool = False) -> None:
     """Removes the symlinks to those logs of a pod that are gone, or to all."""
-    links, start = folder.parents[1] / _CONTAINERS, f"../{_PODS}/{folder.name}/"
+    links = folder.parents[1] / _CONTAINERS
+    start = f"../{_PODS}/{folder.name}/"
     prefix = folder.name.split("_")[1][:32]
     with contextlib.suppress(OSError), os.scandir(links) as entries:
         for entry in entries:

@@ -37,7 +37,8 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
 
     Raises: VolumeFailure, NotKnownYet.
     """
-    claim, title = catalog.claims.get((pod.metadata.namespace, name)), f'persistentvolumeclaim "{name}"'
+    claim = catalog.claims.get((pod.metadata.namespace, name))
+    title = f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
     if volumes.is_foreign(claim, pod):
@@ -85,7 +86,8 @@ class PersistentVolumes:
 
     def take(self, node: str) -> None:
         """Makes the pod a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
-        pod, was_first = self._pod, {volume.metadata.name for volume in self._bound.values()} - self._shared
+        pod = self._pod
+        was_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
         }
@@ -163,7 +165,8 @@ class PersistentVolumes:
         from orchestra_agent.volumes import system_mounts
 
         mounts = system_mounts.SystemMounts(self._spawner_root, self._access.mount_namespace)
-        source, options = volume.spec.persistentVolumeSource, volume.spec.mountOptions
+        source = volume.spec.persistentVolumeSource
+        options = volume.spec.mountOptions
         if source.HasField("nfs"):
             arguments = system_mounts.nfs_arguments(source.nfs, options)
         else:

@@ -47,7 +47,8 @@ _REWRITE_MAX_MS = 60_000
 _SECRETS_MODE = 0o755
 # Secrets on a disk, where mounts are not allowed: readable to the pod's user, or its fsGroup, alone.
 _DISK_SECRETS_MODE = 0o711
-_OWNER_ONLY, _GROUP_TOO = 0o700, 0o770
+_OWNER_ONLY = 0o700
+_GROUP_TOO = 0o770
 
 
 # A step of an update runs in a thread, and returns the next step, which is run a while later.
@@ -162,7 +163,8 @@ class PodVolumes:
         """
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
-        backoff, reported = Backoff(_RETRY_MS, _RETRY_MAX_MS), ""
+        backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
+        reported = ""
         while not self._closed:
             self._changed.clear()
             try:
@@ -230,7 +232,8 @@ class PodVolumes:
 
     def _open_like_empty_dir(self, volume: core.Volume) -> None:
         """Gives a volume of files the mode that it has under the kubelet, which `cp -a` passes on."""
-        root, is_sticky = self._root(volume), not volume.volumeSource.HasField("configMap")
+        root = self._root(volume)
+        is_sticky = not volume.volumeSource.HasField("configMap")
         # No other user of the node may reach a directory that everybody can write to.
         root.parent.chmod(_OWNER_ONLY)
         provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
@@ -239,7 +242,8 @@ class PodVolumes:
         return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)
 
     def _write(self, volume: core.Volume) -> bool:
-        files, group = contents_of(volume.volumeSource, self._sources()), fs_group(self.pod)
+        files = contents_of(volume.volumeSource, self._sources())
+        group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             kept = _GROUP_TOO if group >= 0 else _OWNER_ONLY
             files = {path: File(file.data, file.mode & kept, file.user) for path, file in files.items()}

@@ -18,14 +18,22 @@ from orchestra_agent.volumes.walk import walk
 
 # quotactl_fd has this number on x86-64 and aarch64, since Linux 5.14.
 _QUOTACTL_FD = 443
-_GET_STATE, _GET_QUOTA, _SET_QUOTA, _PROJECTS = 0x5805, 0x800007, 0x800008, 2
+_GET_STATE = 0x5805
+_GET_QUOTA = 0x800007
+_SET_QUOTA = 0x800008
+_PROJECTS = 2
 # struct fs_quota_stat, of which only the flags matter.
-_STATE, _PROJECTS_ENFORCED = struct.Struct("2xH124x"), 0x20
+_STATE = struct.Struct("2xH124x")
+_PROJECTS_ENFORCED = 0x20
 # struct if_dqblk: hard and soft limit, used bytes, two limits of files, used files, two times, valid fields.
-_QUOTA, _BLOCK_BYTES, _BLOCK_LIMITS = struct.Struct("8QI4x"), 1024, 1
+_QUOTA = struct.Struct("8QI4x")
+_BLOCK_BYTES = 1024
+_BLOCK_LIMITS = 1
 # struct fsxattr: flags, two others, project, the rest.
-_ATTRIBUTES, _INHERITS = struct.Struct("I8sI12s"), 0x200
-_GET_ATTRIBUTES, _SET_ATTRIBUTES = 0x801C581F, 0x401C5820
+_ATTRIBUTES = struct.Struct("I8sI12s")
+_INHERITS = 0x200
+_GET_ATTRIBUTES = 0x801C581F
+_SET_ATTRIBUTES = 0x401C5820
 _NO_QUOTAS = (errno.ENOSYS, errno.ESRCH, errno.EINVAL, errno.EPERM, errno.EOPNOTSUPP)
 # The first project id that is used here. It is far above the numbers that people give to projects.
 _FIRST_PROJECT = 1 << 30

@@ -43,7 +43,8 @@ def read_subpath(root: str, path: str, bytes_max: int) -> bytes:
 
 def _open(root: str, path: str, *, make: bool) -> int:
     """Opens a path below `root` with O_PATH. With `make` it creates the directories that are missing."""
-    names, links = deque(path.split("/")), 0
+    names = deque(path.split("/"))
+    links = 0
     # The root and each directory on the way, for "..".
     opened = [os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)]
     try:

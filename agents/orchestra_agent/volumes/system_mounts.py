@@ -15,7 +15,8 @@ from orchestra.pb import core
 from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.failures import VolumeFailure
 
-_MOUNT_SECONDS, _FORMAT_SECONDS = 30, 900
+_MOUNT_SECONDS = 30
+_FORMAT_SECONDS = 900
 # A device counts as blank if this much is zero at both ends, where file systems, RAID and LUKS leave marks.
 _BLANK_BYTES = 4 << 20
 # Two pods of one claim may start together.

@@ -117,14 +117,16 @@ class Connection:
     # Frames. Source: RFC 9113 §4.
 
     def _read(self, data: bytes) -> None:
-        at, end = 0, len(data)
+        at = 0
+        end = len(data)
         if self._rest:
             at = self._complete_rest(data)
         elif self._preface:
             at = self._read_preface(data)
             if not at:
                 return
-        unpack, frame_bytes_max = HEADER.unpack_from, self._limits.frame_bytes_max
+        unpack = HEADER.unpack_from
+        frame_bytes_max = self._limits.frame_bytes_max
         block_bytes_max = self._limits.header_block_bytes_max
         need = HEADER_BYTES
         while end - at >= HEADER_BYTES:
@@ -171,7 +173,8 @@ class Connection:
     def _keep_rest(self, data: bytes, need: int) -> None:
         """Keeps the beginning of a frame until all `need` bytes are there."""
         self._rest.append(data)
-        self._rest_bytes, self._need = len(data), need
+        self._rest_bytes = len(data)
+        self._need = need
         if self._block is None:
             self._begun_at = self._work.now
 
@@ -283,7 +286,8 @@ class Connection:
             self._on_block(id, flags, payload)
             return
         self._only = frames.CONTINUATION
-        self._block, self._block_bytes = (id, flags, [payload]), len(payload)
+        self._block = (id, flags, [payload])
+        self._block_bytes = len(payload)
         self._begun_at = self._work.now
 
     def _on_continuation(self, id: int, flags: int, payload: bytes) -> None:

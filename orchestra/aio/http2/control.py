@@ -163,7 +163,8 @@ class Control:
         """Answers the ping that is held, if there is one."""
         if self._held_ping:
             self._sender.out.append(frames.frame(frames.PING, ACK, 0, self._held_ping))
-            self._held_ping, self._holds_until = b"", now + self._ping_pace
+            self._held_ping = b""
+            self._holds_until = now + self._ping_pace
 
     # The end. Source: RFC 9113 §6.8.
 

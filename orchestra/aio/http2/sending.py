@@ -220,7 +220,9 @@ class Sender:
 
     def respond(self, stream: Stream, head: bytes, data: bytes, trailers: bytes) -> None:
         """Sends a whole response. It is send_headers(), send_data() and send_headers() in less time."""
-        size, id, pack = len(data), stream.id, HEADER.pack
+        size = len(data)
+        id = stream.id
+        pack = HEADER.pack
         if (
             size <= stream.send_left
             and size <= self._send_left
@@ -383,6 +385,7 @@ class Sender:
     def discard(self) -> None:
         """The connection is gone, and holds nothing any more."""
         self._memory.change(self._held, 0)
-        self._memory, self._held = Memory(), 0
+        self._memory = Memory()
+        self._held = 0
         for stream in tuple(self.streams.values()):
             self.forget(stream)

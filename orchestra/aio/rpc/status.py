@@ -131,8 +131,10 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
     if not isinstance(info, details.ErrorInfo) or info.domain != DOMAIN:
         return _without_details(error, target)
     cls = _BY_REASON.get(info.reason) or _BY_CODE.get(error.code, InternalError)
-    kind, name = info.metadata.get("kind", ""), info.metadata.get("name", "")
-    bad, retry = found.get(details.BadRequest), found.get(details.RetryInfo)
+    kind = info.metadata.get("kind", "")
+    name = info.metadata.get("name", "")
+    bad = found.get(details.BadRequest)
+    retry = found.get(details.RetryInfo)
     violations = (
         [Violation(v.field, v.description, v.reason) for v in bad.field_violations]
         if isinstance(bad, details.BadRequest)
@@ -218,7 +220,8 @@ def _details_of(error: CallError) -> Status | None:
 
 def _without_details(error: CallError, target: str) -> ApiError:
     """The ApiError for an error of gRPC itself or of another server."""
-    code, details = error.code, error.details
+    code = error.code
+    details = error.details
     where = f" at {target}" if target else ""
     if code is Code.UNAVAILABLE and not error.sent:
         if advice := causes.advice(details):

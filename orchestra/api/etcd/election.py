@@ -94,7 +94,8 @@ class ElectionService:
         while True:
             found = await self._store.range(first_created(prefix))
             if found.kvs:
-                kv, revision = found.kvs[0], found.revision
+                kv = found.kvs[0]
+                revision = found.revision
             else:
                 kv = await self._first_put(prefix, found.revision)
                 revision = kv.mod_revision

@@ -76,7 +76,8 @@ class EventEncoder:
             may_split = within_revision or event.kv.mod_revision != revision
             if gathered and may_split and size + len(data) > RESPONSE_BYTES:
                 yield Piece(b"".join(gathered), revision, False)
-                gathered, size = [], 0
+                gathered = []
+                size = 0
             gathered.append(data)
             size += len(data)
             revision = event.kv.mod_revision

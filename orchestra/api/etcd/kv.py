@@ -68,7 +68,8 @@ class KvService:
         if put.key.startswith(OBJECTS) and self._registry:
             if await self._registry.are_checked():
                 return self._headers.encoded(await self._registry.put(put))
-            put, request = await self._registry.sealed(put), pb.PutRequest.FromString(data)
+            put = await self._registry.sealed(put)
+            request = pb.PutRequest.FromString(data)
             request.value = put.value
             data = request.SerializeToString()
         try:

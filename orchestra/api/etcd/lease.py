@@ -66,7 +66,8 @@ class LeaseService:
             if request is EOF:
                 return
             # Made before the renewal, so that its revision is not newer than that.
-            header, lease = self._headers.encoded(self._store.revision), request.ID
+            header = self._headers.encoded(self._store.revision)
+            lease = request.ID
             try:
                 ttl = await self._store.lease_keep_alive(lease)
             except LeaseNotFound:

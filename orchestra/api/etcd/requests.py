@@ -72,7 +72,8 @@ def range_of(request: pb.RangeRequest) -> Range:
     """Validates a RangeRequest and converts it to the store's Range. Raises: EtcdError."""
     if not request.key:
         raise EtcdError(EMPTY_KEY)
-    order, target = request.sort_order, request.sort_target
+    order = request.sort_order
+    target = request.sort_target
     if not (0 <= order < len(_ORDERS) and 0 <= target < len(_SORT_TARGETS)):
         raise EtcdError(INVALID_SORT_OPTION)
     return Range(

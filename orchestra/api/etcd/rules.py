@@ -77,7 +77,8 @@ def _put(request: pb.PutRequest) -> Sequence[Attributes]:
 
 
 def _delete(request: pb.DeleteRangeRequest) -> Sequence[Attributes]:
-    key, end = request.key, request.range_end
+    key = request.key
+    end = request.range_end
     asked = right_to_overwrite("delete", key, end) if end else right_to("delete", key)
     return (asked, right_to("get", key, end)) if request.prev_kv else (asked,)
 

@@ -102,7 +102,8 @@ class AgentsService:
     @encoded
     async def Session(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[Any, None]:
         metadata = {key: str(value) for key, value in context.invocation_metadata()}
-        lost, relay = metadata.get(LOST_MASTER, ""), metadata.get(FORWARDED_BY, "")
+        lost = metadata.get(LOST_MASTER, "")
+        relay = metadata.get(FORWARDED_BY, "")
         is_held = HELD in metadata
         if is_held:
             # The agent may wait in line. For its own connection, the Welcome then sets the keep-alive.
@@ -185,7 +186,8 @@ class AgentsService:
         self, method: str, outputs: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[bytes, None]:
         """Sends an agent's output to the caller that waits for it, and yields what the caller sends."""
-        hub, id_ = self._hub, _metadata(context, RELAY)
+        hub = self._hub
+        id_ = _metadata(context, RELAY)
         if hub is None:
             stream = self._forwarding.both(f"{_SERVICE}/{method}", outputs, context, ((RELAY, id_),))
         else:

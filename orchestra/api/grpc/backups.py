@@ -97,8 +97,10 @@ class BackupsService:
     async def _export(self, name: str) -> AsyncGenerator[bytes, None]:
         """Yields a volume's data as it is at one moment. It tries again while nothing has arrived."""
         for tries_left in reversed(range(_TRIES)):
-            volume, has_begun = await self._objects.get(PERSISTENT_VOLUME, "", name), False
-            hub, node = self._hub(), volumes.node_of(volume)
+            volume = await self._objects.get(PERSISTENT_VOLUME, "", name)
+            has_begun = False
+            hub = self._hub()
+            node = volumes.node_of(volume)
             try:
                 command = _command(volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER)
                 async with aclosing(converse(hub, node, command)) as outputs:

@@ -79,7 +79,8 @@ class ClusterService:
         )
 
     async def Status(self, request: api.ClusterStatusRequest, context: Context) -> Any:
-        info, hub = self._info, self._agents.hub
+        info = self._info
+        hub = self._agents.hub
         if hub is None:
             if self._masters is None and self._leader() is None:
                 # An external store that does not answer leaves no leader. Its own error says more than "no

@@ -60,7 +60,8 @@ class CustomForm(Form):
 
     async def check_patch(self, request: api.PatchRequest) -> None:
         def check() -> None:
-            if isinstance(patch := parse_patch(request.patch), dict):
+            patch = parse_patch(request.patch)
+            if isinstance(patch, dict):
                 # A patch may remove a field that the schema does not have.
                 self._refuse_unknown(merge_patch({}, patch), request.name)
 
@@ -131,7 +132,8 @@ class CustomForm(Form):
 
 
 def _fits_struct(content: Any) -> bool:
-    level, count = [content], 0
+    level = [content]
+    count = 0
     for _ in range(_STRUCT_LEVELS_MAX):
         if (count := count + len(level)) > _STRUCT_VALUES_MAX:
             return False

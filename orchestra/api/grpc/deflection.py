@@ -46,7 +46,8 @@ class Deflection:
 
     def protect(self, method: Method) -> Method:
         """Returns the method behind the inner guard and this one."""
-        method, contact = self._guard.protect(method), self._contact
+        method = self._guard.protect(method)
+        contact = self._contact
         if method.path in _ALWAYS_SERVED:
             return method
         inner = self._tracked(method) if method.path == _WATCH else method.behave

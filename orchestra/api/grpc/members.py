@@ -104,7 +104,8 @@ class Members:
 
     def listed(self) -> api.MembersResponse:
         """All members, as this one knows them."""
-        leader, active = self._member.leader, self._member.active()
+        leader = self._member.leader
+        active = self._member.active()
         response = api.MembersResponse(cluster=self._member.cluster_id)
         conditions = self._conditions()
         for info in self._member.membership():
@@ -123,7 +124,8 @@ class Members:
             if self._connected is not None and member.id != self._member.member_id:
                 member.unreached = info.id not in self._connected()
             if condition := conditions.get(info.id):
-                member.reason, member.problem = condition.reason, condition.problem
+                member.reason = condition.reason
+                member.problem = condition.problem
         return response
 
     async def add(self, request: api.AddMemberRequest) -> api.MembersResponse:

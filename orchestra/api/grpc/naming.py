@@ -113,7 +113,8 @@ def _no_such_kind(kinds: Registry, request: Any) -> NotFound:
     if type(request) not in _WITH_OBJECT:
         return no_such_resource(request.resource)
     sent = request.object.custom
-    api_version, name = sent.api_version[:_NAME_CHARS_MAX], sent.kind[:_NAME_CHARS_MAX]
+    api_version = sent.api_version[:_NAME_CHARS_MAX]
+    name = sent.kind[:_NAME_CHARS_MAX]
     served = [one.api_version for one in kinds.resources(api_version.partition("/")[0]) if one.kind == name]
     remedy = f"it is in {' or '.join(served)}" if served else "create its CustomResourceDefinition first"
     return NotFound(f'the server has no kind "{name}" in "{api_version}": {remedy}', kind=name)

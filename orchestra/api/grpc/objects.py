@@ -196,7 +196,8 @@ class ObjectsService:
         return wire.with_object(await form.written(deleted), api.DeleteResponse(removed=removed))
 
     async def Evict(self, request: policy.Eviction, context: Context) -> api.DeleteResponse:
-        namespace, name = request.metadata.namespace, request.metadata.name
+        namespace = request.metadata.namespace
+        name = request.metadata.name
         pod, removed = await self._objects.evict(
             namespace, name, request.deleteOptions, how=Form(POD).how(request)
         )
@@ -236,7 +237,8 @@ class _WatchEncoder:
     def responses(self, batch: ObjectBatch, encoded: Sequence[bytes]) -> Iterator[bytes]:
         """The responses of a batch. `encoded` has the entry of each of its events."""
         entries: list[bytes] = []
-        size, last = 0, 0
+        size = 0
+        last = 0
         for event, entry in zip(batch.events, encoded, strict=True):
             # The initial list carries no revision to resume from until its end, so it may be split anywhere.
             if (
@@ -245,11 +247,13 @@ class _WatchEncoder:
                 and (self._initial or event.revision != last)
             ):
                 yield wire.watch_response(entries, None if self._initial else last, False)
-                entries, size = [], 0
+                entries = []
+                size = 0
             elif size + len(entry) > self._bytes_max and entries:
                 # A watch cannot resume in the middle of a revision, so this response names none.
                 yield wire.watch_response(entries, None, False)
-                entries, size = [], 0
+                entries = []
+                size = 0
             entries.append(entry)
             size += len(entry)
             last = event.revision

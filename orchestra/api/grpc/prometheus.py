@@ -72,7 +72,8 @@ def _add_webhooks(figures: Metrics, objects: ObjectStore) -> None:
                 **labels, operation=operation, outcome=outcome,
                 rejected=str(outcome in ("denied", "failed")).lower(),
             )  # fmt: skip
-        waited, failing = "Time that writes have waited for a webhook.", "Whether its last call has failed."
+        waited = "Time that writes have waited for a webhook."
+        failing = "Whether its last call has failed."
         figures.counter("orchestra_webhook_seconds_total", waited, record.seconds, **labels)
         figures.gauge("orchestra_webhook_failing", failing, int(record.failure is not None), **labels)
 
@@ -127,6 +128,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
                 )
     async for deployment in cached(DEPLOYMENT):
         labels = {"namespace": deployment.metadata.namespace, "deployment": deployment.metadata.name}
-        wanted, available = deployment.spec.replicas, deployment.status.availableReplicas
+        wanted = deployment.spec.replicas
+        available = deployment.status.availableReplicas
         figures.gauge("kube_deployment_spec_replicas", "Replicas wanted.", wanted, **labels)
         figures.gauge("kube_deployment_status_replicas_available", "Replicas available.", available, **labels)

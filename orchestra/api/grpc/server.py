@@ -133,7 +133,8 @@ class ApiServer:
 
         `route` chooses what serves each call that may be for the control plane.
         """
-        self._forwarding.own_control_plane, self._route = address, route
+        self._forwarding.own_control_plane = address
+        self._route = route
 
     def _routed(self, method: Method) -> Method:
         def behave(request: Any, context: Context) -> Awaitable[Any]:

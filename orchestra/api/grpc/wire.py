@@ -56,7 +56,8 @@ def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
 
 def entry(kind: Kind, change: str, encoded: bytes) -> bytes:
     """watch_event(), for an encoded object and the type of its change."""
-    tag, length = tag_of(kind), len(encoded)
+    tag = tag_of(kind)
+    length = len(encoded)
     object_length = varint(length)
     length += len(tag) + len(object_length)
     envelope_length = varint(length)

@@ -35,14 +35,21 @@ async def review_stream(objects: ObjectStore, request: streams.StreamRequest) ->
         path = f"/logs/{request.node_log.path.decode(errors='replace').lstrip('/')}"
         await review_connect(objects, "nodes", "proxy", "", request.node_log.node, {"path": path})
         return
-    plural, name, port = POD.plural, request.pod, request.port
+    plural = POD.plural
+    name = request.pod
+    port = request.port
     fields: dict[str, Any]
     if port.node:
-        plural, name, subresource, fields = "nodes", f"{port.node}:{port.port}", "proxy", {}
+        plural = "nodes"
+        name = f"{port.node}:{port.port}"
+        subresource = "proxy"
+        fields = {}
     elif request.HasField("port"):
-        subresource, fields = "portforward", {"ports": [port.port]}
+        subresource = "portforward"
+        fields = {"ports": [port.port]}
     else:
-        subresource, command = str(request.WhichOneof("what")), request.exec
+        subresource = str(request.WhichOneof("what"))
+        command = request.exec
         fields = {
             "stdin": command.stdin or request.attach.stdin,
             "stdout": True,

@@ -77,7 +77,8 @@ class ExtensionChecks:
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
     async def _conversion(self, definition: Any) -> Fault | None:
-        client, versions = definition.webhook.clientConfig, definition.webhook.conversionReviewVersions
+        client = definition.webhook.clientConfig
+        versions = definition.webhook.conversionReviewVersions
         request = {"uid": _UID, "desiredAPIVersion": definition.storage.api_version, "objects": []}
         version = f"apiextensions.k8s.io/{reviews.review_version(versions)}"
         review = {"kind": "ConversionReview", "apiVersion": version, "request": request}
@@ -91,7 +92,8 @@ class ExtensionChecks:
 
     async def _probe(self, client: ApiObject, review: bytes, seconds: float) -> RemoteError | None:
         """Returns why a server does not work, None if it does."""
-        send, headers = self._objects.remote.send, [("content-type", "application/json")]
+        send = self._objects.remote.send
+        headers = [("content-type", "application/json")]
         bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
         async with self._turns:
             try:
@@ -183,7 +185,8 @@ def _some(texts: Sequence[str], between: str) -> str:
 
 
 def _unavailable(service: ApiObject) -> Iterator[Fault]:
-    spec, name = service.spec, service.metadata.name
+    spec = service.spec
+    name = service.metadata.name
     namespace = shlex.quote(spec.service.namespace)
     for each in service.status.conditions:
         if (each.type, each.status) == ("Available", "False"):

@@ -48,7 +48,10 @@ class Forwarding:
     def sibling(self, keepalive: Keepalive) -> "Forwarding":
         """Another Forwarding, with a connection of its own. It closes with this one."""
         made = copy.copy(self)
-        made._channel, made._calls, made._siblings, made._keepalive = None, {}, [], keepalive
+        made._channel = None
+        made._calls = {}
+        made._siblings = []
+        made._keepalive = keepalive
         self._siblings.append(made)
         return made
 
@@ -146,7 +149,8 @@ class Forwarding:
         """Ends all forwarded calls."""
         self._closed = True
         channels = {*self._calls, *((self._channel,) if self._channel is not None else ())}
-        self._channel, self._address = None, ""
+        self._channel = None
+        self._address = ""
         self._calls.clear()
         for each in (*channels, *self._siblings):
             await each.close()
@@ -173,7 +177,8 @@ class Forwarding:
             raise _unavailable("this master has just become the leader and is not ready yet")
         tls = self._tls(leader.address)
         if self._channel is None or (leader.address, tls) != (self._address, self._channel_tls):
-            before, self._channel_tls = self._channel, tls
+            before = self._channel
+            self._channel_tls = tls
             self._address = leader.address
             self._channel = open_channel(leader.address, keepalive=self._keepalive, tls=tls)
             if before is not None and before not in self._calls:

@@ -132,7 +132,8 @@ class Insight:
 
 def _require_master() -> None:
     """Refuses all but a master that calls for itself: no user writes the history of who has changed what."""
-    actor, user = CALLER.get().actor, CALLER.get().user
+    actor = CALLER.get().actor
+    user = CALLER.get().user
     is_master = actor == UNSECURED or actor.name.startswith(MASTER_PREFIX)
     if not is_master or user.name != API_SERVER.name:
         raise Forbidden("only masters may call this")

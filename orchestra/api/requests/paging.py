@@ -45,7 +45,8 @@ def page_of(items: Sequence[Item], request: PageRequest) -> tuple[Sequence[Item]
     if not wants_pages(request):
         return items, ""
     start = _position_of(request.continue_token, items) if request.continue_token else 0
-    end, size = start, 0
+    end = start
+    size = 0
     for item in items[start : start + request.limit]:
         size += item.ByteSize() + ITEM_OVERHEAD_BYTES
         if size > PAGE_BYTES_MAX and end > start:

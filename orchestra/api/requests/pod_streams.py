@@ -91,12 +91,14 @@ class PodStreams:
         def order(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
 
-        node, for_master = request.port.node, request.port.for_master
+        node = request.port.node
+        for_master = request.port.for_master
         using: AbstractContextManager[None] = nullcontext()
         try:
             if request.HasField("node_log"):
                 node = parse_target(request.node_log.node).name
-                uid, what = "", f'logs of node "{node}"'
+                uid = ""
+                what = f'logs of node "{node}"'
                 session = session_of(hub, node)
                 if not session.serves_node_logs:
                     raise BadRequest(f'the agent of node "{node}" is too old to serve its logs: upgrade it')
@@ -127,7 +129,8 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     Only a master may say that a connection carries one request of a proxy. Others could send anything on it.
     Raises: BadRequest.
     """
-    port, is_master = request.port, CALLER.get().actor.is_superuser
+    port = request.port
+    is_master = CALLER.get().actor.is_superuser
     if port.for_master and not is_master:
         raise BadRequest("only a master may set for_master")
     if port.HasField("proxy") and is_master:

@@ -61,7 +61,8 @@ async def reviewed_request(
 ) -> authentication.TokenRequest:
     """Returns a request for an account's token as webhooks have left it. Raises: ApiError."""
     metadata = request.metadata
-    metadata.namespace, metadata.name = metadata.namespace or namespace, metadata.name or account
+    metadata.namespace = metadata.namespace or namespace
+    metadata.name = metadata.name or account
     # A node asks its leader, whose copy is as new as the binding of the pod.
     is_node = bool(CALLER.get().user.node)
     reviewed: authentication.TokenRequest = await objects.reviewing.review_part(
@@ -86,14 +87,18 @@ def signed_token(
     The token ends with the object `bound`, and with the credential `holder` of the node that asks for it.
     `node` is the Node of a bound pod, if that exists.
     """
-    keys, now, own = gate.keys, gate.records.now_seconds(), account.metadata
+    keys = gate.keys
+    now = gate.records.now_seconds()
+    own = account.metadata
     key = keys.trust.authorities[-1].id
     claims = Claims(
         key, own.namespace, own.name, own.uid, tuple(audiences) or DEFAULT_AUDIENCES, now, now + seconds,
         holder=holder,
     )  # fmt: skip
     if bound is not None:
-        kind, name, uid = kind_of(bound), bound.metadata.name, bound.metadata.uid
+        kind = kind_of(bound)
+        name = bound.metadata.name
+        uid = bound.metadata.uid
         if kind is POD:
             node_uid = "" if node is None else node.metadata.uid
             claims = claims._replace(pod=name, pod_uid=uid, node=bound.spec.nodeName, node_uid=node_uid)
@@ -111,15 +116,18 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     and the agent calls.
     """
     caller = CALLER.get()
-    node, author = caller.user.node, authors.node(caller.user.node)
+    node = caller.user.node
+    author = authors.node(caller.user.node)
     # A session that another master relays does not show the node's credential.
     holders = (caller.credential,) if caller.credential else gate.records.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token
-    accounts, nodes = informers.of(SERVICE_ACCOUNT), informers.of(NODE)
+    accounts = informers.of(SERVICE_ACCOUNT)
+    nodes = informers.of(NODE)
 
     def first_token(pod: core.Pod) -> bytes:
-        spec, namespace = pod.spec, pod.metadata.namespace
+        spec = pod.spec
+        namespace = pod.metadata.namespace
         is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
         if not is_new or spec.nodeName != node or mirrored(pod) or not gate.keys.has_keyring:
             return b""

@@ -80,7 +80,8 @@ class TlsTunnel:
 
     def __init__(self, tunnel: Connection, context: ssl.SSLContext | None = None, host: str = "") -> None:
         self._tunnel = tunnel
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = (context or _any_certificate()).wrap_bio(
             self._incoming, self._outgoing, server_hostname=host or None
         )
@@ -131,5 +132,6 @@ class TlsTunnel:
 def _any_certificate() -> ssl.SSLContext:
     # As in Kubernetes: no authority vouches for pods. The tunnel itself is authenticated up to the node.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context

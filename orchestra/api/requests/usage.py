@@ -87,7 +87,8 @@ class Usage:
 
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
         """Returns the counters of one node. Raises: ApiError."""
-        hub, node = self._hub(), parse_target(request.name).name
+        hub = self._hub()
+        node = parse_target(request.name).name
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         session = session_of(hub, node)

@@ -31,7 +31,8 @@ class Bodies:
         length = request.header("content-length")
         if len(length) > 18 or (length.isdecimal() and int(length) > BODY_BYTES_MAX):
             raise _too_large()
-        body, counted = bytearray(), 0
+        body = bytearray()
+        counted = 0
         try:
             while part := await request.read():
                 body += part

@@ -131,7 +131,8 @@ class Call:
 
     def own_headers(self) -> Headers:
         """Returns the headers of flow control, and the warnings so far. Source: RFC 7234 §5.5."""
-        headers, size = list(self.flow_headers), 0
+        headers = list(self.flow_headers)
+        size = 0
         for text in self._warnings():
             quoted = text[:_WARNING_CHARS_MAX].replace("\\", "\\\\").replace('"', '\\"')
             if (size := size + len(quoted) + 64) > _WARNINGS_CHARS_MAX:
@@ -169,7 +170,8 @@ class Call:
 
         Raises: ApiError.
         """
-        body, resource = await self.body(), self.route.resource
+        body = await self.body()
+        resource = self.route.resource
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
         step = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and its aliases make many values of a few bytes.
@@ -182,7 +184,8 @@ class Call:
 
         `options` is Kubernetes' name for the request's parameters. Raises: ApiError.
         """
-        type_, validation = self.route.type, self.field_validation(options)
+        type_ = self.route.type
+        validation = self.field_validation(options)
         form = self.resource if type_.custom_list else None
         obj, remarks = await self.decoded(partial(decode_object, type_=type_, form=form))
         if remarks and validation == "Strict":
@@ -201,7 +204,8 @@ class Call:
 
     def place(self, obj: ApiObject) -> None:
         """Gives an object of the body the path's namespace. Raises: BadRequest if it names another object."""
-        metadata, target = obj.metadata, self.target
+        metadata = obj.metadata
+        target = self.target
         if not self.route.namespaced:
             metadata.ClearField("namespace")
         elif metadata.namespace and metadata.namespace != target.namespace:
@@ -264,7 +268,8 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
         taken.append(step)
         if (size := size + len(step)) >= _CHUNK_BYTES:
             yield b"".join(taken)
-            taken, size = [], 0
+            taken = []
+            size = 0
         if number:
             await give_way(for_answer=True)
     yield b"".join(taken)

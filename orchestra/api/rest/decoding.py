@@ -118,10 +118,12 @@ def _check_values(type_: Type, encoded: bytes, values_max: int) -> None:
 
 def _pruned(form: Any, obj: ApiObject, type_: Type) -> list[TreePath]:
     """Makes a custom object one of its version. Returns the paths of its unknown fields."""
-    sent, problems = obj.content, form.settle(form.adopt(obj))
+    sent = obj.content
+    problems = form.settle(form.adopt(obj))
     if problems:
         # The chain prunes it, by a newer schema if this master has lagged.
-        obj.content, obj.schemaHash = sent, 0
+        obj.content = sent
+        obj.schemaHash = 0
     if wrong := [each for each in problems if each.reason != UNKNOWN]:
         raise unhandled(type_, "; ".join(str(each.violation()) for each in wrong[:10]))
     paths = sorted((each.path for each in problems), key=lambda path: ("metadata" in path, render_path(path)))

@@ -77,8 +77,10 @@ class _Discovery:
         ]
 
     async def root(self, call: Call) -> Reply:
-        form, is_core = call.format(_AGGREGATED), call.target.path.rstrip("/") == "/api"
-        own, aggregator = await self._groups("" if is_core else None), self._routes.aggregator
+        form = call.format(_AGGREGATED)
+        is_core = call.target.path.rstrip("/") == "/api"
+        own = await self._groups("" if is_core else None)
+        aggregator = self._routes.aggregator
         services = {} if is_core else await aggregator.services()
         groups = {name: found for name, found in merged(own, services).items() if bool(name) != is_core}
         if form.as_kind:
@@ -121,7 +123,8 @@ class _Discovery:
         group, version, *more = ("", *parts) if root == "api" else (*parts, "")
         if any(more) or not (group or root == "api"):
             raise no_such_path()
-        aggregator, own = self._routes.aggregator, partial(self._resources, group, version)
+        aggregator = self._routes.aggregator
+        own = partial(self._resources, group, version)
         if version:
             service = await aggregator.find(group, version)
             return await (own(call) if service is None else aggregator.pass_on(call, service, own))

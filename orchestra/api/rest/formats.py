@@ -78,7 +78,9 @@ def _negotiate(accept: str, conversions: tuple[str, ...], is_custom: bool) -> Fo
     for media, options in sorted(offers, key=lambda offer: (-_quality(offer[1]), offer[0].count("*"))):
         if media not in _MEDIA:
             continue
-        kind, group, version = options.get("as", ""), options.get("g", ""), options.get("v", "")
+        kind = options.get("as", "")
+        group = options.get("g", "")
+        version = options.get("v", "")
         if not kind:
             if is_custom and media == PROTOBUF:
                 continue
@@ -223,7 +225,8 @@ def in_chunks(pieces: Iterable[bytes], bytes_max: int, count_max: int) -> Iterat
         size += len(piece)
         if size >= bytes_max or len(taken) >= count_max:
             yield b"".join(taken)
-            taken, size = [], 0
+            taken = []
+            size = 0
     yield b"".join(taken)
 
 

@@ -79,7 +79,9 @@ class _Health:
 
     async def components(self, call: Call) -> Reply | None:
         """Answers `kubectl get componentstatuses`."""
-        form, name, problem = call.format(formats.TABLE), call.target.name, self._problem()
+        form = call.format(formats.TABLE)
+        name = call.target.name
+        problem = self._problem()
         if name and name not in _COMPONENTS:
             raise not_found("componentstatuses", name)
         condition = {"status": "False", "error": problem} if problem else {"status": "True", "message": "ok"}

@@ -19,7 +19,8 @@ _EXACT: Final = "Exact"
 
 def selection(call: Call) -> dict[str, Any]:
     """Returns the request's selectors as keywords for the ObjectStore. Raises: BadRequest."""
-    resource, text = call.resource, call.query.text("fieldSelector")
+    resource = call.resource
+    text = call.query.text("fieldSelector")
     # Every request about a collection has these, whether or not its verb uses them.
     for name in ("limit", "timeoutSeconds"):
         if call.query.number(name) is None and name in call.query:
@@ -51,7 +52,9 @@ class Reading:
 
     async def get(self, call: Call) -> Reply:
         """Answers with the newest state of one object, which is never older than a version that is named."""
-        showing, target, kind = Showing(call, self._objects.clock), call.target, call.resource.stored
+        showing = Showing(call, self._objects.clock)
+        target = call.target
+        kind = call.resource.stored
         if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
@@ -59,8 +62,10 @@ class Reading:
 
     async def list(self, call: Call) -> Reply | None:
         """Answers with a page, or without a `limit` with all objects."""
-        showing, query = Showing(call, self._objects.clock, is_list=True), call.query
-        limit, token = max(query.number("limit") or 0, 0), query.text("continue")
+        showing = Showing(call, self._objects.clock, is_list=True)
+        query = call.query
+        limit = max(query.number("limit") or 0, 0)
+        token = query.text("continue")
         revision, exact = list_revision(call, limit, token)
         if query.text("resourceVersion") == "0" and not token:
             # Kubernetes answers this from its cache, whole. Informers ask so, and are spared the pages.
@@ -89,7 +94,8 @@ class Reading:
 
 def list_revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
     """Returns the revision that a list asks for, and whether it must be exactly that. Raises: ApiError."""
-    version, match = call.query.text("resourceVersion"), call.query.text("resourceVersionMatch")
+    version = call.query.text("resourceVersion")
+    match = call.query.text("resourceVersionMatch")
     field = "resourceVersionMatch"
     if match and not version:
         raise forbidden_option(field, f"{field} is forbidden unless resourceVersion is provided")

@@ -65,7 +65,8 @@ class _Reviews:
     async def token(self, call: Call) -> Reply:
         """Says whose a token is. A wrong token is an answer, and no failure."""
         review = await _question(call)
-        spec, status = review.spec, review.status
+        spec = review.spec
+        status = review.status
         if not spec.token:
             raise BadRequest("token is required for TokenReview in authentication")
         if len(spec.audiences) > _AUDIENCES_MAX:
@@ -75,7 +76,8 @@ class _Reviews:
         except Unauthorized as error:
             status.error = f"[invalid bearer token, {error.message}]"
         else:
-            status.authenticated, status.audiences[:] = True, identity.audiences
+            status.authenticated = True
+            status.audiences[:] = identity.audiences
             _describe(status.user, identity.user)
         return call.reply(review, 201)
 
@@ -89,10 +91,12 @@ class _Reviews:
 
     async def access(self, call: Call) -> Reply:
         """Says whether the named user, or the caller, may do something."""
-        review, kind = await _question(call), call.route.kind
+        review = await _question(call)
+        kind = call.route.kind
         if wrong := list(_mistakes(review, kind)):
             raise invalid(f"{kind}.{call.target.group}", "", wrong)
-        spec, status = review.spec, review.status
+        spec = review.spec
+        status = review.status
         user = CALLER.get().user if kind.startswith("Self") else reviewed_user(spec.user, spec.groups)
         asked = _attributes(spec)
         try:
@@ -100,7 +104,8 @@ class _Reviews:
             if status.allowed and (reason := self._gate.policy.reason(user, asked)):
                 status.reason = reason
         except Forbidden as error:
-            status.allowed, status.evaluationError = False, error.message
+            status.allowed = False
+            status.evaluationError = error.message
         return call.reply(review, 201)
 
     async def own_rules(self, call: Call) -> Reply:
@@ -125,7 +130,8 @@ class _Reviews:
 
 
 def _describe(info: authentication.UserInfo, user: User) -> None:
-    info.username, info.groups[:] = user.name, user.groups
+    info.username = user.name
+    info.groups[:] = user.groups
     if user.uid:
         info.uid = user.uid
     for key, value in user.extra:
@@ -149,8 +155,11 @@ def _attributes(spec: ApiObject) -> Attributes:
 
 def _mistakes(review: ApiObject, kind: str) -> Iterator[Violation]:
     """Finds what is wrong with an access review, in Kubernetes' words."""
-    spec, metadata, is_local = review.spec, review.metadata, kind.startswith("Local")
-    has_resource, has_path = spec.HasField("resourceAttributes"), spec.HasField("nonResourceAttributes")
+    spec = review.spec
+    metadata = review.metadata
+    is_local = kind.startswith("Local")
+    has_resource = spec.HasField("resourceAttributes")
+    has_path = spec.HasField("nonResourceAttributes")
 
     def wrong(path: str, value: str, why: str) -> Violation:
         return Violation(path, f"Invalid value: {value}: {why}", "FieldValueInvalid")
@@ -165,7 +174,8 @@ def _mistakes(review: ApiObject, kind: str) -> Iterator[Violation]:
     if not kind.startswith("Self") and not spec.user and not spec.groups:
         yield wrong("spec.user", '""', "at least one of user or group must be specified")
     for field in filter(spec.resourceAttributes.HasField, ("fieldSelector", "labelSelector")):
-        selector, path = getattr(spec.resourceAttributes, field), f"spec.resourceAttributes.{field}"
+        selector = getattr(spec.resourceAttributes, field)
+        path = f"spec.resourceAttributes.{field}"
         if selector.rawSelector and selector.requirements:
             why = "may not specified at the same time as requirements"
             yield wrong(f"{path}.rawSelector", f'"{selector.rawSelector:.100}"', why)

@@ -38,8 +38,10 @@ class Routes:
 
     def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
         self.aggregator = aggregator
-        self.kinds, self.defined = objects.kinds, objects.defined
-        self._reading, self._writing = Reading(objects), Writing(objects)
+        self.kinds = objects.kinds
+        self.defined = objects.defined
+        self._reading = Reading(objects)
+        self._writing = Writing(objects)
         self._watching = Watching(watches, objects.clock)
         self._added: dict[tuple[str, str], Route] = {}
         self._made: dict[Kind, dict[Resource, Mapping[str, Route]]] = {}
@@ -113,8 +115,11 @@ class Routes:
         return await write(call)
 
     def _make(self, resource: Resource) -> Iterator[Route]:
-        reading, writing, kind = self._reading, self._writing, resource.stored
-        version, namespaced = resource.api_version, resource.namespaced
+        reading = self._reading
+        writing = self._writing
+        kind = resource.stored
+        version = resource.api_version
+        namespaced = resource.namespaced
 
         def whole(name: str, handlers: Mapping[str, Handler]) -> Route:
             return Route(

@@ -75,7 +75,8 @@ class RestApi:
 
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request, also one that fails."""
-        context, call = WebContext(request), None
+        context = WebContext(request)
+        call = None
         try:
             call = Call(
                 request, parse_target(request.method, request.target), self._bodies, lambda: context.warnings
@@ -121,7 +122,8 @@ class RestApi:
 
     async def _admitted(self, call: Call, context: WebContext) -> Reply | None:
         """Runs the request's handler, if its caller may."""
-        target, gate = call.target, self._gate
+        target = call.target
+        gate = self._gate
         rights: Describe = _rights
         if target.plural:
             handler, is_stream = self._route(call)
@@ -144,12 +146,14 @@ class RestApi:
             await _check_stranger(gate, call.request, context.token)
         if problem := self._problem() or ("the master is stopping" if is_stream and self.is_stopping else ""):
             return _elsewhere(call, problem)
-        aggregator, is_served = self._routes.aggregator, handler is not _not_found
+        aggregator = self._routes.aggregator
+        is_served = handler is not _not_found
         if target.plural and (
             service := await aggregator.find(target.group, target.version, is_served=is_served)
         ):
             call.route = aggregator.route(call, service, handler)
-            handler, is_stream = call.route.handlers[ANY_VERB], call.route.is_stream
+            handler = call.route.handlers[ANY_VERB]
+            is_stream = call.route.is_stream
         elif not is_served and target.plural and "." in target.group:
             # Another master may have established the kind a moment ago.
             await self._routes.defined.catch_up()
@@ -282,7 +286,8 @@ def _named_right(target: Target) -> Attributes:
 
 
 def _stored_right(call: Call) -> Attributes:
-    target, resource = call.target, call.resource
+    target = call.target
+    resource = call.resource
     if target.verb in _COLLECTION_VERBS and not target.name:
         asked = about_selected(
             target.verb, resource.stored, target.namespace, call.query.text("fieldSelector")

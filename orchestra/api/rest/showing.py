@@ -60,7 +60,8 @@ class Showing:
 
     def __init__(self, call: Call, clock: Clock, *, is_list: bool = False) -> None:
         """Reads the request's wishes. Raises: BadRequest, NotAcceptable."""
-        self._call, self._clock = call, clock
+        self._call = call
+        self._clock = clock
         self._resource = resource = call.resource
         self.form = form = call.format(TABLE, METADATA_LIST if is_list else METADATA)
         self.included = "Metadata" if form.as_kind else "Object"
@@ -92,7 +93,8 @@ class Showing:
     @property
     def has_long_items(self) -> bool:
         """Whether one object may take long to show. A custom object's JSON is stored ready to send."""
-        form, kind = self.form, self._resource.stored
+        form = self.form
+        kind = self._resource.stored
         if kind is CUSTOM_RESOURCE_DEFINITION:
             return form.media != formats.PROTOBUF and self.included == "Object"
         return form.pretty or form.media == formats.YAML or (form.as_kind == TABLE and not kind.is_built_in)
@@ -152,7 +154,8 @@ class Showing:
         )
 
     def _rows(self, items: Iterable[bytes]) -> Iterator[bytes]:
-        kind, now_ns = self._resource.stored, self._clock.wall_ns()
+        kind = self._resource.stored
+        now_ns = self._clock.wall_ns()
         cells_of = partial(cells, kind) if kind.is_built_in else cast("Any", self._resource).columns.cells
         for encoded in items:
             row = json.dumps(cells_of(kind.message.FromString(encoded), now_ns), separators=(",", ":"))

@@ -104,14 +104,18 @@ def parse_target(method: str, target: str) -> Target:
     parts = path.split("/")
     root = parts[1] if len(parts) > 3 and not parts[0] else ""
     if root == "api":
-        group, at = "", 3
+        group = ""
+        at = 3
     elif root == "apis" and parts[2]:
-        group, at = parts[2], 4
+        group = parts[2]
+        at = 4
     else:
-        group, at = "", len(parts)
+        group = ""
+        at = len(parts)
     if at >= len(parts) or not parts[at]:
         return Target("get" if method == "HEAD" else method.lower(), unquote(path), query)
-    version, verb = parts[at - 1], _VERBS.get(method) or method.lower()
+    version = parts[at - 1]
+    verb = _VERBS.get(method) or method.lower()
     if is_old_watch := parts[at] == "watch" and verb == "get" and len(parts) > at + 1:
         at += 1
     namespace = ""

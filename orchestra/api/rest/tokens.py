@@ -56,7 +56,8 @@ class _Tokens:
 
     async def create(self, call: Call) -> Reply:
         """Answers a TokenRequest. A dry run gets no token."""
-        target, dry_run = call.target, is_dry_run(call.query.all("dryRun"), "CreateOptions")
+        target = call.target
+        dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         request = await call.read_object()
         if not request.spec.HasField("expirationSeconds"):
             request.spec.expirationSeconds = TOKEN_SECONDS
@@ -64,7 +65,8 @@ class _Tokens:
         request = await reviewed_request(
             self._objects, target.namespace, target.name, request, dry_run=dry_run, how=how
         )
-        metadata, spec = request.metadata, request.spec
+        metadata = request.metadata
+        spec = request.spec
         _check(request, target.name)
         metadata.name = target.name
         call.place(request)
@@ -86,11 +88,13 @@ class _Tokens:
         token, claims = signed_token(
             self._gate, account, spec.audiences, spec.expirationSeconds, bound=bound, node=node, holder=holder
         )
-        metadata.uid, metadata.creationTimestamp.seconds = account.metadata.uid, claims.issued_seconds
+        metadata.uid = account.metadata.uid
+        metadata.creationTimestamp.seconds = claims.issued_seconds
         spec.audiences[:] = claims.audiences
         request.ClearField("status")
         if not dry_run:
-            request.status.token, request.status.expirationTimestamp.seconds = token, claims.expires_seconds
+            request.status.token = token
+            request.status.expirationTimestamp.seconds = claims.expires_seconds
         return call.reply(request, 201)
 
     async def _bound(self, reference: authentication.BoundObjectReference, account: ApiObject) -> ApiObject:
@@ -128,12 +132,15 @@ class _Tokens:
 
 def _check(request: authentication.TokenRequest, account: str) -> None:
     """Raises Invalid, in Kubernetes' words, for a request with another name or an impossible duration."""
-    name, seconds = request.metadata.name, request.spec.expirationSeconds
+    name = request.metadata.name
+    seconds = request.spec.expirationSeconds
     if name not in ("", account):
-        path, why = "metadata.name", f'"{name:.253}": must match the service account name if specified'
+        path = "metadata.name"
+        why = f'"{name:.253}": must match the service account name if specified'
     elif not TOKEN_SECONDS_MIN <= seconds <= TOKEN_SECONDS_MAX:
         limit = "less than 10 minutes" if seconds < TOKEN_SECONDS_MIN else "larger than 2^32 seconds"
-        path, why = "spec.expirationSeconds", f"{seconds}: may not specify a duration {limit}"
+        path = "spec.expirationSeconds"
+        why = f"{seconds}: may not specify a duration {limit}"
     else:
         return
     violation = Violation(path, f"Invalid value: {why}", "FieldValueInvalid")

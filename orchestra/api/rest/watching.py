@@ -43,7 +43,8 @@ class Watching:
 
     async def watch(self, call: Call) -> None:
         """Sends events until the client leaves or its time is up. A later error is the last event."""
-        showing, query = Showing(call, self._clock), call.query
+        showing = Showing(call, self._clock)
+        query = call.query
         if showing.form.media == YAML:
             raise NotAcceptable(f"a watch is sent only as {formats.JSON} or {PROTOBUF}")
         initial = _initial(call)
@@ -151,7 +152,8 @@ class _Events:
         return encoded
 
     def _of(self, batch: ObjectBatch) -> Iterator[bytes]:
-        key, is_table = self._key, self._form.as_kind == TABLE
+        key = self._key
+        is_table = self._form.as_kind == TABLE
         for event in batch.events:
             if is_table:
                 yield self._row(event)
@@ -166,9 +168,12 @@ class _Events:
         """Returns an event as a Table. A row shows ages, so watchers share it only within one second."""
         if not self._has_sent_columns:
             return self._table(event.type, event.encoded())
-        forms, key, second = event.forms, self._key, b"%d" % asyncio.get_running_loop().time()
+        forms = event.forms
+        key = self._key
+        second = b"%d" % asyncio.get_running_loop().time()
         if forms.get((key, "second")) != second:
-            forms[key], forms[key, "second"] = self._table(event.type, event.encoded()), second
+            forms[key] = self._table(event.type, event.encoded())
+            forms[key, "second"] = second
         return forms[key]
 
     def _event(self, change: str, encoded: bytes) -> bytes:
@@ -222,7 +227,8 @@ async def over_websocket(request: Request, form: Format, run: Callable[[Send], A
 
 def _initial(call: Call) -> bool | None:
     """Returns `sendInitialEvents`, or None if the request does not say. Raises: Invalid."""
-    query, field = call.query, "resourceVersionMatch"
+    query = call.query
+    field = "resourceVersionMatch"
     match = query.text(field)
     if "sendInitialEvents" not in query:
         if match:

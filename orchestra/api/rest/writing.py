@@ -50,7 +50,8 @@ class Writing:
 
     async def create(self, call: Call) -> Reply:
         """Creates the body's object."""
-        showing, how = Showing(call, self._objects.clock), write_options(call, "CreateOptions")
+        showing = Showing(call, self._objects.clock)
+        how = write_options(call, "CreateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         obj = await call.read_object()
         call.place(obj)
@@ -62,7 +63,8 @@ class Writing:
 
     async def update(self, call: Call) -> Reply:
         """Replaces an object, or the part of it that the subresource names. Some kinds it also creates."""
-        showing, how = Showing(call, self._objects.clock), write_options(call, "UpdateOptions")
+        showing = Showing(call, self._objects.clock)
+        how = write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
         obj = await call.read_object("UpdateOptions")
         call.place(obj)
@@ -78,11 +80,14 @@ class Writing:
         return await showing.written(obj, 201 if is_new else 200)
 
     async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
-        target, query, media = call.target, call.query, call.media_type
+        target = call.target
+        query = call.query
+        media = call.media_type
         accepted = (*PATCH_TYPES, APPLY) if call.resource.stored.is_built_in else _CUSTOM_PATCHES
         if media not in accepted:
             raise unsupported(media, accepted)
-        how, dry_run = write_options(call, "PatchOptions"), is_dry_run(query.all("dryRun"), "PatchOptions")
+        how = write_options(call, "PatchOptions")
+        dry_run = is_dry_run(query.all("dryRun"), "PatchOptions")
         named = call.resource.stored, target.namespace, target.name
         if media != APPLY:
             if "force" in query:
@@ -116,15 +121,20 @@ class Writing:
 
     async def delete(self, call: Call) -> Reply:
         """Deletes an object, or marks it if something holds it."""
-        showing, target, resource = Showing(call, self._objects.clock), call.target, call.resource
-        how, options = write_options(call, "DeleteOptions"), await delete_options(call)
+        showing = Showing(call, self._objects.clock)
+        target = call.target
+        resource = call.resource
+        how = write_options(call, "DeleteOptions")
+        options = await delete_options(call)
         obj, is_gone = await self._objects.delete(
             resource.stored, target.namespace, target.name, options, how=how
         )
         if is_gone and not (resource.stored.is_built_in and resource.kind in RETURNED_BY_DELETE):
             status = success()
             details = status.details
-            details.name, details.kind, details.uid = target.name, resource.plural, obj.metadata.uid
+            details.name = target.name
+            details.kind = resource.plural
+            details.uid = obj.metadata.uid
             if resource.group:
                 details.group = resource.group
             return call.reply(status, 200, STATUS, showing.form)
@@ -137,8 +147,10 @@ class Writing:
 
     async def delete_collection(self, call: Call) -> Reply | None:
         """Deletes what the selectors choose, and answers with those objects."""
-        showing, kind = Showing(call, self._objects.clock, is_list=True), call.resource.stored
-        how, options = write_options(call, "DeleteOptions"), await delete_options(call)
+        showing = Showing(call, self._objects.clock, is_list=True)
+        kind = call.resource.stored
+        how = write_options(call, "DeleteOptions")
+        options = await delete_options(call)
         # The delete always works on the newest state, but malformed options of a list refuse it.
         token = call.query.text("continue")
         list_revision(call, 0, token)
@@ -166,7 +178,8 @@ class Writing:
 
     async def get_scale(self, call: Call) -> Reply:
         """Answers with an object's Scale."""
-        form, target = call.format(TABLE), call.target
+        form = call.format(TABLE)
+        target = call.target
         scale = await self._objects.scale(call.resource.stored, target.namespace, target.name, call.resource)
         if not form.as_kind:
             return call.reply(scale, form=form)
@@ -180,7 +193,8 @@ class Writing:
 
     async def update_scale(self, call: Call) -> Reply:
         """Sets an object's replicas from a Scale."""
-        form, how = call.format(), write_options(call, "UpdateOptions")
+        form = call.format()
+        how = write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
         scale = await call.read_object("UpdateOptions")
         call.place(scale)
@@ -194,7 +208,9 @@ class Writing:
 
     async def evict(self, call: Call) -> Reply:
         """Deletes a pod within its disruption budgets."""
-        form, how, target = call.format(), write_options(call, "CreateOptions"), call.target
+        form = call.format()
+        how = write_options(call, "CreateOptions")
+        target = call.target
         eviction = await call.read_object()
         call.place(eviction)
         options = eviction.deleteOptions
@@ -205,11 +221,13 @@ class Writing:
 
     async def bind(self, call: Call) -> Reply:
         """Gives a pod its node, as another scheduler does."""
-        form, how = call.format(), write_options(call, "CreateOptions")
+        form = call.format()
+        how = write_options(call, "CreateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         binding = await call.read_object()
         call.place(binding)
-        metadata, node = binding.metadata, binding.target
+        metadata = binding.metadata
+        node = binding.target
         if node.kind not in ("", "Node"):
             why = f'Unsupported value: "{node.kind[:32]}": supported values: "Node", "<empty>"'
             raise invalid("Binding", metadata.name, [Violation("target.kind", why, "FieldValueNotSupported")])

@@ -62,7 +62,8 @@ def parse_certificate(encoded: bytes) -> Certificate:
     issuer = fields.read_encoded()
     _common_name(issuer)
     validity = fields.enter(what="validity")
-    not_before, not_after = validity.read_time(), validity.read_time()
+    not_before = validity.read_time()
+    not_after = validity.read_time()
     subject = fields.read_encoded()
     encoded_key = fields.read_encoded()
     if version > 1:

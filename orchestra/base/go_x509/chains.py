@@ -149,7 +149,8 @@ def _check_alone(certificate: Certificate, now: datetime) -> None:
     """Applies the rules that hold for every certificate of a chain."""
     if certificate.extensions.has_unhandled_critical:
         raise Untrusted("x509: unhandled critical extension")
-    begin, end = certificate.not_before, certificate.not_after
+    begin = certificate.not_before
+    end = certificate.not_after
     if not begin <= now <= end:
         word, limit = ("before", begin) if now < begin else ("after", end)
         times = f"current time {_rfc3339(now)} is {word} {_rfc3339(limit)}"

@@ -120,7 +120,8 @@ class Reader:
         contents = self.read(BIT_STRING)
         if not contents:
             raise self.malformed()
-        padding, bits = contents[0], contents[1:]
+        padding = contents[0]
+        bits = contents[1:]
         if padding > 7 or (padding and (not bits or bits[-1] & (2**padding - 1))):
             raise self.malformed()
         return bits, padding

@@ -91,7 +91,8 @@ def _is_uri_host(host: str) -> bool:
 
 def matches_host(name: str, host: str) -> bool:
     """Whether a DNS name of a certificate is valid for a host. A wildcard is the whole first label."""
-    name, host = name.lower(), host.lower()
+    name = name.lower()
+    host = host.lower()
     plain = host.removesuffix(".")
     if not _HOST.fullmatch(plain) or not _HOST.fullmatch(name.removeprefix("*.")):
         return name == host and name not in ("", ".")

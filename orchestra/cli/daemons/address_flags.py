@@ -38,7 +38,8 @@ def parse_virtual_ips(words: list[str]) -> tuple[str, ...]:
 def parse_cluster_address(text: str) -> tuple[str, int]:
     """Returns the host of --cluster-address, and its port or 0. Raises: UsageError."""
     wrong = UsageError(f'--cluster-address takes HOST or HOST:PORT, such as api.example.com; got "{text}"')
-    host, port = text, 0
+    host = text
+    port = 0
     if text.count(":") == 1 or "]:" in text:
         host, _, digits = text.rpartition(":")
         if not (digits.isascii() and digits.isdecimal() and len(digits) < 6 and 0 < int(digits) < 65536):

@@ -50,7 +50,9 @@ def etcd_of(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]
     if not store.startswith(_SCHEMES):
         raise UsageError(f'--store is "{EMBEDDED}" or {_FORM}, got "{store}"')
     # An address without a scheme has the scheme of the previous one.
-    scheme, schemes, found = "", set(), []
+    scheme = ""
+    schemes = set()
+    found = []
     for part in filter(None, map(str.strip, store.split(","))):
         scheme = next((each for each in _SCHEMES if part.startswith(each)), scheme)
         schemes.add(scheme)

@@ -111,7 +111,8 @@ class FlagSources:
         for variable, text in environment.items():
             if not text or not variable.startswith(prefix):
                 continue
-            flag, where = known.get(variable), f"${variable}"
+            flag = known.get(variable)
+            where = f"${variable}"
             if flag is None:
                 # No error: a Service named orchestra-master gives pods such variables.
                 near = _nearest(variable.removeprefix(prefix), self.flags)

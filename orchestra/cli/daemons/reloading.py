@@ -27,7 +27,8 @@ class Configuration(Generic[T]):
     def __init__(
         self, sources: FlagSources, settings_of: Callable[[Any, set[str]], T], reloadable: Iterable[str]
     ) -> None:
-        self._sources, self._settings_of = sources, settings_of
+        self._sources = sources
+        self._settings_of = settings_of
         self._reloadable = {"v", *reloadable}
         self._in_force = sources.read()
         logging.configure(self.options.v + 1)
@@ -47,7 +48,8 @@ class Configuration(Generic[T]):
 
     async def reload(self) -> None:
         """Takes what can change from the file, or nothing if the next start would refuse the file."""
-        path, before = self._sources.path, self._in_force
+        path = self._sources.path
+        before = self._in_force
         try:
             wanted = await asyncio.to_thread(self._sources.read)
             await asyncio.to_thread(self._settings, wanted)

@@ -15,7 +15,8 @@ from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 
 _SECRET_CHARS_MIN = 16
-_LIMITS, _AUDIT = CallerLimits(), AuditSettings()
+_LIMITS = CallerLimits()
+_AUDIT = AuditSettings()
 
 FLAGS = (
     INSECURE,

@@ -53,7 +53,9 @@ async def list_tags(session: Session) -> list[Tag]:
 
 async def _tag(registry: Registry, repository: str, tag: str) -> Tag | None:
     """None if it was removed meanwhile."""
-    digest, sizes, versions = "", {}, [tag]
+    digest = ""
+    sizes = {}
+    versions = [tag]
     for version in versions:
         try:
             fetched = await registry.manifest(repository, version)
@@ -62,7 +64,8 @@ async def _tag(registry: Registry, repository: str, tag: str) -> Tag | None:
                 raise
             continue
         digest = digest or fetched.digest
-        if isinstance(found := fetched.parsed, Manifest):
+        found = fetched.parsed
+        if isinstance(found, Manifest):
             sizes.update({each.digest: each.size for each in (found.config, *found.layers)})
         elif version == tag:
             versions += [each.digest for each in found.manifests]

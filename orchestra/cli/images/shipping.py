@@ -94,7 +94,8 @@ class Shipping:
 
         The variable serves many folders, so it names a builder only for one that is to be built by its file.
         """
-        options, name = self.session.options, os.environ.get("ORCHESTRA_BUILDER") or "auto"
+        options = self.session.options
+        name = os.environ.get("ORCHESTRA_BUILDER") or "auto"
         if BUILDER.name in self.session.given:
             name = options.builder
         elif name not in BUILDER.choices:

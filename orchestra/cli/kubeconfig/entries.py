@@ -86,7 +86,8 @@ async def build_entries(
     `origin` has the user's choice of the server. Raises: OrchestraError.
     """
     user = (await client.whoami()).name
-    is_open, is_owner = user == UNSECURED.name, user.startswith(LOCAL_PREFIX)
+    is_open = user == UNSECURED.name
+    is_owner = user.startswith(LOCAL_PREFIX)
     authorities = b"" if is_open else await client.authorities()
     if is_open:
         # Clients refuse a plugin that gives them nothing.
@@ -237,7 +238,8 @@ def _forwarded(profile: Profile, path: str, checksum: int, *, is_open: bool) -> 
         from orchestra.security.pki.certificates import authority_certificate, issue
         from orchestra.security.pki.keys import new_key, public_key_of
 
-        signer, key = new_key(), new_key()
+        signer = new_key()
+        key = new_key()
         chain = issue("forwarder", public_key_of(key), signer, [HOST])
         chain += authority_certificate(public_key_of(signer), signer)
         before = before._replace(own_certificate=chain.decode(), own_key=key.decode())

@@ -96,7 +96,8 @@ def merged(content: Any, entries: Entries, *, overwrite: bool = False, use: bool
 
     Raises: ValueError.
     """
-    content, name = _checked(content), entries.name
+    content = _checked(content)
+    name = entries.name
     made = {"apiVersion": "v1", "kind": "Config", **content}
     if use:
         made["current-context"] = name
@@ -183,7 +184,8 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
     A file that cannot be understood stays as it is. Comments do not survive, so a file with some is copied.
     """
     given = Path(os.path.expanduser(file))
-    path, remarks = file_to_replace(given), []
+    path = file_to_replace(given)
+    remarks = []
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with _locked(given):
@@ -214,7 +216,8 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
 @contextlib.contextmanager
 def _locked(path: Path) -> Iterator[None]:
     """Holds the lock that kubectl takes for its own changes. Raises: OrchestraError, OSError."""
-    lock, deadline = f"{path}.lock", time.monotonic() + _LOCK_SECONDS
+    lock = f"{path}.lock"
+    deadline = time.monotonic() + _LOCK_SECONDS
     while True:
         try:
             os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY, 0o600))

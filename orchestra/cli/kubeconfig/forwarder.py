@@ -27,7 +27,8 @@ def has_living_clients(path: str) -> bool:
     if IS_WINDOWS:
         # There the plugin's parent is the launcher of a virtual environment, and the client is unknown.
         return True
-    folder, found = clients_folder(path), False
+    folder = clients_folder(path)
+    found = False
     with contextlib.suppress(FileNotFoundError):
         for name in filter(str.isdecimal, os.listdir(folder)):
             try:
@@ -58,12 +59,14 @@ class Forwarder(Relay):
             return False
         if profile.port != self._profile.port:
             return False
-        self._profile, self._masters = profile, profile.masters
+        self._profile = profile
+        self._masters = profile.masters
         was_used = asyncio.get_running_loop().time() < self._used_at + IDLE_SECONDS
         return has_living_clients(self._path) or bool(self._connections) or was_used
 
     async def _serve(self, peer: socket.socket) -> None:
-        loop, hello = asyncio.get_running_loop(), greeting(self._path)
+        loop = asyncio.get_running_loop()
+        hello = greeting(self._path)
         # A broken connection needs no word here: its client says so, or tries again.
         with peer, contextlib.suppress(OSError):
             peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -80,7 +83,8 @@ class Forwarder(Relay):
 
     async def _pass_on_without_tls(self, peer: socket.socket, first: bytes, master: str) -> None:
         """Does what `pass_on` does for an open cluster: TLS ends here. `first` begins the handshake."""
-        loop, profile = asyncio.get_running_loop(), self._profile
+        loop = asyncio.get_running_loop()
+        profile = self._profile
         reader, writer = await connect(master)
         tls = _Tls(profile.own_certificate, profile.own_key)
         # Both directions send to the client.
@@ -114,7 +118,8 @@ class _Tls:
 
         context = server_context(Tls(certificate=certificate.encode(), key=key.encode()))
         context.set_alpn_protocols(["http/1.1"])
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
 
     @property

@@ -82,7 +82,8 @@ def _register_client(path: str) -> None:
 
 def credential(path: str) -> dict[str, Any]:
     """Returns the ExecCredential of a profile, once its forwarder works. Raises: OrchestraError, OSError."""
-    profile, deadline = load_profile(path), time.monotonic() + _WAIT_SECONDS
+    profile = load_profile(path)
+    deadline = time.monotonic() + _WAIT_SECONDS
     _register_client(path)
     if (problem := ask_forwarder(path, profile.port)) is None:
         _start_forwarder(path)

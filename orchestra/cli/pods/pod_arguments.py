@@ -74,7 +74,8 @@ async def pod_named(session: Session, word: str) -> tuple[core.Pod, ApiObject]:
 
 async def no_pods(client: "Client", obj: ApiObject, word: str) -> OrchestraError:
     """Returns the error for a workload or a Service without pods, which says so if they sleep."""
-    kind, none = kind_of(obj), f"no pods found for {word}"
+    kind = kind_of(obj)
+    none = f"no pods found for {word}"
     if kind.scalable and (replicas := waking_replicas(obj)):
         how = f"or now with `orchestra scale {word} --replicas={replicas}`"
         return OrchestraError(f"{none}: it sleeps, and wakes at a connection to its Service, {how}")

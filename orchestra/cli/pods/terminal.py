@@ -114,7 +114,8 @@ async def converse(
         await exchange.end()
 
     async def fit() -> None:
-        resized, size = asyncio.Event(), size_of(fd)
+        resized = asyncio.Event()
+        size = size_of(fd)
         with on_signals(("SIGWINCH",), resized.set):
             while True:
                 await (asyncio.sleep(_RESIZE_SECONDS) if IS_WINDOWS else resized.wait())

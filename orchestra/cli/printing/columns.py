@@ -37,7 +37,9 @@ class CustomColumns:
 
 def _split(spec: str) -> list[str]:
     """Splits at commas outside brackets."""
-    parts, depth, start = [], 0, 0
+    parts = []
+    depth = 0
+    start = 0
     for at, character in enumerate(spec):
         depth += (character in "[(") - (character in ")]")
         if character == "," and not depth:

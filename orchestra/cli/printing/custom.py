@@ -34,7 +34,8 @@ class CustomPrinter(Strategy[ParsedObject]):
         self.columns = tuple(str(self._table.definitions[at]["name"]).upper() for at in self._shown)
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
-        kind, content = obj.custom_kind, encoded_content(obj.content)
+        kind = obj.custom_kind
+        content = encoded_content(obj.content)
         stored = custom.CustomObject(
             apiVersion=kind.api_version, kind=kind.kind, metadata=obj.metadata, content=content
         )

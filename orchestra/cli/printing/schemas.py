@@ -49,7 +49,8 @@ def _inward(node: Node) -> Iterator[Node]:
 def _fields(node: Node, every_object: Node) -> tuple[dict[str, Node], Sequence[str]]:
     """The fields of the objects in a value, and the names of the required ones."""
     *_, inner = _inward(node)
-    fields, required = inner.get("properties", {}), inner.get("required", [])
+    fields = inner.get("properties", {})
+    required = inner.get("required", [])
     if inner.get("x-kubernetes-embedded-resource"):
         return {**fields, **every_object}, [*required, "apiVersion", "kind"]
     return fields, required

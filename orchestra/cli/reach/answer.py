@@ -92,7 +92,8 @@ def answer_of(outcomes: Sequence[Outcome]) -> str:
 
 def text_of(outcomes: Sequence[Outcome], notes: Iterable[str]) -> str:
     """Returns the answer for people. Its first line is that of answer_of()."""
-    lines, versions = [answer_of(outcomes)], set().union(*(each.versions for each in outcomes))
+    lines = [answer_of(outcomes)]
+    versions = set().union(*(each.versions for each in outcomes))
     for each in outcomes:
         family = "".join(f", over IPv{one}" for one in each.versions if each.versions != versions)
         lines += ["", f"From:     {_some(each.sources)}"]
@@ -167,7 +168,8 @@ def _some(names: Iterable[str], most: int = 2, between: str = ", ") -> str:
 
 
 def _way(path: Path) -> str:
-    target, seen = path.targets[0], path.arriving.source
+    target = path.targets[0]
+    seen = path.arriving.source
     steps = [f"port {target.entry[1]} of node {target.entry[0].node}"] if target.entry else []
     steps += [f"service {name_of(target.service)}"] if target.service else []
     if path.arriving.destination.role is not Role.POD or seen == path.leaving.source:
@@ -214,7 +216,8 @@ def _finding(reading: Reading, direction: str, side: Side, connection: Connectio
             f"nearest: {_rule_name(side.trial, direction)} allows {_rule_text(side.trial, direction)}"
         )
         lines += [f"but {miss}" for miss in _misses(reading, side.trial, direction, other, connection)]
-    if (node := reading.nodes.get(pod.node)) is not None and (why := why_no_policies(node)):
+    node = reading.nodes.get(pod.node)
+    if node is not None and (why := why_no_policies(node)):
         return Finding(
             True, "NotEnforced", (f"only because node {pod.node} enforces no policy: {why}", *lines), side
         )
@@ -271,7 +274,8 @@ def _misses(
     reading: Reading, trial: Trial, direction: str, other: End, connection: Connection
 ) -> Iterator[str]:
     """Yields why a rule does not allow a connection."""
-    role, peer = "destination" if direction == "egress" else "source", trial.peer
+    role = "destination" if direction == "egress" else "source"
+    peer = trial.peer
     address = address_of(other, connection.version)
     if peer is None or trial.fit is Fit.MATCH:
         pass
@@ -309,7 +313,8 @@ def _unmet(selector: Any, labels: Any) -> str:
 
 def _named_ports(trial: Trial, connection: Connection) -> str:
     for port in trial.rule.ports:
-        if isinstance(name := intstr.value_of(port.port), str):
+        name = intstr.value_of(port.port)
+        if isinstance(name, str):
             number = connection.destination.ports.get((port.protocol, name))
             return f', and "{name}" is {number} there' if number else f', and no port there is named "{name}"'
     return ""

@@ -112,7 +112,8 @@ async def party_of(reading: Reading, word: str, *, is_source: bool) -> Party:
     if word.count("/") > 2 or "" in word.split("/") or (rest.isdigit() and not ip_problem(namespace)):
         raise UsageError(f'invalid name "{word}": write [NAMESPACE/][TYPE/]NAME, or a single address')
     if not rest or ("/" not in rest and kind_named(namespace)):
-        namespace, rest = "", word
+        namespace = ""
+        rest = word
     try:
         kind, obj = await object_named(reading.session, rest, namespace)
     except NotFound:
@@ -146,13 +147,15 @@ async def _pods_of(reading: Reading, obj: ApiObject, word: str) -> list[core.Pod
     else:
         raise OrchestraError(f"no pods found for {word}")
     pod = core.Pod(metadata=template.metadata, spec=template.spec)
-    pod.metadata.namespace, pod.metadata.name = obj.metadata.namespace, f"{obj.metadata.name}-*"
+    pod.metadata.namespace = obj.metadata.namespace
+    pod.metadata.name = f"{obj.metadata.name}-*"
     reading.note(f"The answer is for a pod that is made of the template of {word}.")
     return [pod]
 
 
 def _end_of(reading: Reading, pod: core.Pod, *, is_source: bool) -> End:
-    status, node = pod.status, reading.nodes.get(pod.spec.nodeName)
+    status = pod.status
+    node = reading.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_end(pod)
     if is_source and mirrored(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
@@ -222,12 +225,14 @@ def _service_port(service: core.Service, port: Port) -> core.ServicePort:
 async def _endpoints(
     reading: Reading, service: core.Service, port: core.ServicePort, version: int
 ) -> list[Target]:
-    meta, client = service.metadata, reading.session.client
+    meta = service.metadata
+    client = reading.session.client
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
         return [Target(DNS_END, port.protocol, port.port, version)]
     slices = (await client.list(ENDPOINT_SLICE, meta.namespace, labels=f"{SERVICE_NAME}={meta.name}")).items
     pods = await selected_pods(client, service) if service.spec.selector else await reading.everywhere(POD)
-    world, by_name = World((), pods, (), reading.nodes.values()), {name_of(pod): pod for pod in pods}
+    world = World((), pods, (), reading.nodes.values())
+    by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
     falls_back = not has_ready and not is_waiting(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready

@@ -89,7 +89,8 @@ class Paths:
 
     def _ways(self, sent: Connection, target: Target) -> Iterator[tuple[Connection, End]]:
         """Yields each connection that may leave the source, with the source that the target then sees."""
-        source, pod = sent.source, target.end
+        source = sent.source
+        pod = target.end
         is_local = target.service is not None and target.service.spec.externalTrafficPolicy == "Local"
         if target.entry is not None and target.entry[0].node != source.node:
             entry, port = target.entry
@@ -114,8 +115,10 @@ class Paths:
 
     def _from_node(self, sent: Connection, *, is_translated: bool) -> Iterator[End]:
         """Yields what a pod may see of a program in a node's network."""
-        source, pod = sent.source, sent.destination
-        node, address = self._nodes.get(source.node), address_of(source, sent.version)
+        source = sent.source
+        pod = sent.destination
+        node = self._nodes.get(source.node)
+        address = address_of(source, sent.version)
         if source.node == pod.node or node is None:
             yield source
         elif any(ip_address(each).is_loopback for each in source.addresses):

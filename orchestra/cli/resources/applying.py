@@ -80,7 +80,8 @@ class Applier:
         return result, outcome
 
     async def _send(self, obj: ApiObject, dry_run: bool) -> tuple[ApiObject, str]:
-        client, options = self._session.client, self._session.options
+        client = self._session.client
+        options = self._session.options
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)

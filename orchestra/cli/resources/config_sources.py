@@ -89,7 +89,8 @@ def _files(source: str, warn: Callable[[str], None]) -> Iterator[tuple[str, str]
     """The keys and paths of one --from-file: `path`, `key=path` or a folder."""
     key, equals, path = source.partition("=")
     if not equals:
-        key, path = "", source
+        key = ""
+        path = source
     elif not key:
         raise UsageError(f"key name for file path {path} missing")
     elif not path:

@@ -21,7 +21,8 @@ class DefinedKind(CustomKind):
     """A version of a kind as a definition among the manifests has it. The master may not know it yet."""
 
     def __init__(self, definition: ApiObject, version: Any) -> None:
-        spec, names = definition.spec, definition.spec.names
+        spec = definition.spec
+        names = definition.spec.names
         super().__init__(
             api.ServedKind(
                 api_version=f"{spec.group}/{version.name}",
@@ -41,7 +42,8 @@ async def load_all(session: Session, names: Sequence[str], **how: Any) -> Loaded
     loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **how)
     if wanted := {_type(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()
-        kinds, remedy = defined_kinds(loaded), "apply its CustomResourceDefinition first"
+        kinds = defined_kinds(loaded)
+        remedy = "apply its CustomResourceDefinition first"
         if loaded.by_name or wanted - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()

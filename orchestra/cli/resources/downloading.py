@@ -27,7 +27,8 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 
 def download(url: str, bytes_max: int) -> bytes:
     """Returns the first `bytes_max` bytes at a URL, through the environment's proxy. Raises: UsageError."""
-    data, deadline = bytearray(), time.monotonic() + _WHOLE_SECONDS
+    data = bytearray()
+    deadline = time.monotonic() + _WHOLE_SECONDS
     try:
         with urllib.request.build_opener(_Redirects).open(url, timeout=_SILENCE_SECONDS) as answer:
             while len(data) < bytes_max and (piece := answer.read1(bytes_max - len(data))):

@@ -98,7 +98,8 @@ def pod(
 ) -> core.Pod:
     """The pod that `run` creates."""
     built = core.Pod()
-    built.metadata.name, built.metadata.namespace = name, namespace
+    built.metadata.name = name
+    built.metadata.namespace = namespace
     built.metadata.labels.update(labels or {"run": name})
     built.spec.containers.append(only)
     if restart_policy:

@@ -57,7 +57,8 @@ def violations_in(schema: Schema, obj: ParsedObject) -> list[Violation]:
     if "status" in obj.custom_kind.served.subresources:
         data.pop("status", None)
     schema.default(data)
-    found, metadata = Findings(), copy_of(obj.metadata)
+    found = Findings()
+    metadata = copy_of(obj.metadata)
     metadata.name = metadata.name or f"{metadata.generateName}00000"
     metadata.namespace *= obj.custom_kind.namespaced
     validate_metadata(found, metadata, obj.custom_kind, dns_subdomain)

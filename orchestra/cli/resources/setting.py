@@ -78,10 +78,8 @@ async def targets(session: Session, words: Sequence[str]) -> Found:
     from orchestra.cli.resources.files import load
     from orchestra.objects.selectors import parse_label_selector
 
-    loaded, selector = (
-        load(options.filename, recursive=options.recursive),
-        parse_label_selector(options.selector),
-    )
+    loaded = load(options.filename, recursive=options.recursive)
+    selector = parse_label_selector(options.selector)
     if loaded.problems:
         raise Reported(loaded.problems)
     options.dry_run = "client"

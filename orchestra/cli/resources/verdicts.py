@@ -148,13 +148,16 @@ def path_in(node: Node, text: str) -> TreePath:
             fitting = [key for key in keys if rest.startswith(f"[{key}]")]
             word = max(fitting, key=len) if fitting else rest[1:].partition("]")[0]
             is_index = not fitting and word.isascii() and word.isdecimal() and len(word) < 10
-            step, rest = int(word) if is_index else MapKey(word), rest[len(word) + 2 :]
+            step = int(word) if is_index else MapKey(word)
+            rest = rest[len(word) + 2 :]
         else:
             fitting = [key for key in keys if key and rest.startswith(key) and rest[len(key) :][:1] in ".["]
             word = max(fitting, key=len) if fitting else re.split(r"(?<=.)[.\[]", rest, maxsplit=1)[0]
-            step, rest = word, rest[len(word) :]
+            step = word
+            rest = rest[len(word) :]
         steps.append(step)
-        here, rest = here and here.at((step,)), rest.removeprefix(".")
+        here = here and here.at((step,))
+        rest = rest.removeprefix(".")
     return tuple(steps)
 
 
@@ -165,7 +168,8 @@ def _reworded(violation: Violation, node: Node | None) -> str:
     )
     if node is None:
         return message
-    if (wrong := re.search(r": must be of type ([a-z,]+): ", message)) and wrong[1] in _TYPES:
+    wrong = re.search(r": must be of type ([a-z,]+): ", message)
+    if wrong and wrong[1] in _TYPES:
         said = f"expected {_TYPES[wrong[1]]}, got {shown(node.value)}"
         if wrong[1] == "string" and isinstance(node.value, int | float):
             return with_quotes(f"{said}: put it in quotes", node)

@@ -25,7 +25,8 @@ async def _apply(session: Session) -> int:
     changes = Changes(session)
     applier = await Applier.read(session)
     pruned_kinds = await pruning.kinds_to_prune(session)
-    loaded, objects = applier.loaded, applier.objects
+    loaded = applier.loaded
+    objects = applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
     failed = list(loaded.problems)

@@ -19,7 +19,9 @@ async def attach_when_running(
     If it has ended before, its log is printed. seconds: how long to wait until it runs.
     Raises: OrchestraError if it does not run in time.
     """
-    metadata, code, seen = pod.metadata, None, ""
+    metadata = pod.metadata
+    code = None
+    seen = ""
     refused: BadRequest | None = None
     while code is None:
         try:

@@ -20,7 +20,8 @@ _PERCENT_MAX = 2**31 - 1
 def _metric(resource: str, text: str) -> v2.MetricSpec:
     """The metric of a target such as `70%` or `500m`. Raises: UsageError."""
     made = v2.MetricSpec(type="Resource", resource=v2.ResourceMetricSource(name=resource))
-    target, text = made.resource.target, text.strip()
+    target = made.resource.target
+    text = text.strip()
     if text.endswith("%"):
         if not re.fullmatch(r"\+?[0-9]{1,10}", percent := text[:-1]) or int(percent) > _PERCENT_MAX:
             raise UsageError(f"invalid percentage value: {percent}")
@@ -30,7 +31,8 @@ def _metric(resource: str, text: str) -> v2.MetricSpec:
         amount = canonical(text + _UNITS[resource] * bool(re.fullmatch(r"[-+0-9.]+", text)))
     except ValueError:
         raise UsageError(f"invalid resource {resource} value: {text}") from None
-    target.type, target.averageValue.string = "AverageValue", amount
+    target.type = "AverageValue"
+    target.averageValue.string = amount
     return made
 
 
@@ -64,7 +66,8 @@ def _autoscaler(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec, name: s
     made = v2.HorizontalPodAutoscaler(spec=spec)
     made.metadata.name = name or target.metadata.name
     reference = made.spec.scaleTargetRef
-    reference.apiVersion, reference.kind = api_version_of(target), kind.kind
+    reference.apiVersion = api_version_of(target)
+    reference.kind = kind.kind
     reference.name = target.metadata.name
     return made
 
@@ -88,7 +91,8 @@ def _lacking_request(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec) ->
 
 
 async def _autoscale(session: Session) -> int:
-    spec, changes = _spec(session), Changes(session)
+    spec = _spec(session)
+    changes = Changes(session)
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")

@@ -15,7 +15,8 @@ from orchestra.store.persistence.disk import SystemDisk
 
 async def save_items(session: Session, annex: AnnexWriter) -> None:
     """Appends what the flags ask for from the running cluster: images, and volumes."""
-    images, volumes = not session.options.no_images, session.options.volumes
+    images = not session.options.no_images
+    volumes = session.options.volumes
     if not (images or volumes):
         return
     try:

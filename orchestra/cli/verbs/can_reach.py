@@ -16,9 +16,11 @@ from orchestra.objects.traffic.ends import Role
 async def _can_reach(session: Session) -> int:
     if len(session.words) != 3:
         raise UsageError("you must specify three arguments: SOURCE, DESTINATION and PORT[/PROTOCOL]")
-    if (form := session.options.output) and form not in STRUCTURED:
+    form = session.options.output
+    if form and form not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
-    port, reading = port_of(session.words[2]), Reading(session)
+    port = port_of(session.words[2])
+    reading = Reading(session)
     await reading.read_nodes()
     await reading.read_api_servers()
     source = await party_of(reading, session.words[0], is_source=True)

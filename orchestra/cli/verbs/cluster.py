@@ -49,7 +49,9 @@ async def _wait(
 
     Raises: OrchestraError after --timeout, with `remedy` in its message.
     """
-    began, backoff, told = time.monotonic(), Backoff(20, 1000), ""
+    began = time.monotonic()
+    backoff = Backoff(20, 1000)
+    told = ""
     while not is_done(status := await ask()):
         waited = time.monotonic() - began
         if waited > session.options.timeout:
@@ -111,7 +113,8 @@ async def _keep_access(session: Session) -> None:
     is_owner = is_one_machine and (await session.client.security_status()).caller_is_local
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return
-    config, user = load_config(), f"admin-{os.urandom(3).hex()}"
+    config = load_config()
+    user = f"admin-{os.urandom(3).hex()}"
     # Fails before there is a user whose token nobody has.
     save_config(config)
     made = await session.client.create_user(user, [SUPERUSERS])

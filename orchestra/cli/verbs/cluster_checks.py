@@ -62,7 +62,8 @@ class ClusterChecks:
         self.clock: Offset | None = None
 
     async def run(self) -> None:
-        session, began = self._session, time.monotonic()
+        session = self._session
+        began = time.monotonic()
         try:
             version = (await session.client.version()).version
             members = await self._ask("the masters", members_seen(session))
@@ -80,7 +81,8 @@ class ClusterChecks:
         except OrchestraError as error:
             self._failed(error)
             return
-        ahead, blur = session.now_ns() / NS_PER_SECOND - time.time(), time.monotonic() - began + 1
+        ahead = session.now_ns() / NS_PER_SECOND - time.time()
+        blur = time.monotonic() - began + 1
         self.clock = Offset(ahead - blur, ahead + blur)
 
     async def _views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
@@ -140,10 +142,8 @@ class ClusterChecks:
         events = await client.list(EVENT, "", fields="involvedObject.kind=Node")
         self.findings += edge.proxy_findings(nodes, events.items)
         if served := next(filter(addresses_of, ingresses), None):
-            address, ports = (
-                addresses_of(served)[0],
-                [port_of(served, has_tls=each) for each in (False, True)],
-            )
+            address = addresses_of(served)[0]
+            ports = [port_of(served, has_tls=each) for each in (False, True)]
             failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
             self.findings += edge.reach_findings(dict(zip(ports, failures, strict=True)))
 

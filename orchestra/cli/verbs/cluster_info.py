@@ -40,10 +40,8 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
     """A line for each master."""
     lines = []
     for member in members:
-        named, where = (
-            f"Orchestra master {member.name or member.id}",
-            member.api_address or "an unknown address",
-        )
+        named = f"Orchestra master {member.name or member.id}"
+        where = member.api_address or "an unknown address"
         if not member.started:
             lines.append(f"{named} has not been started yet")
         elif member.reason and member.reason != UNREACHABLE:

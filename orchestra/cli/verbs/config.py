@@ -96,7 +96,8 @@ def _save(config: Config, name: str, context: Context) -> None:
 
 
 async def _import(session: Session) -> int:
-    path, config = session.one_word("FILE"), load_config()
+    path = session.one_word("FILE")
+    config = load_config()
     found = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT if path == "-" else path or "/"})
     if not found.contexts:
         raise OrchestraError(

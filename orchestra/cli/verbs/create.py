@@ -106,7 +106,8 @@ async def _namespace(session: Session) -> int:
 
 
 async def _priority_class(session: Session) -> int:
-    changes, options = Changes(session), session.options
+    changes = Changes(session)
+    options = session.options
     made = scheduling.PriorityClass(value=options.value)
     made.metadata.name = generated.one_name(session.words, "priorityclass")
     if options.global_default:

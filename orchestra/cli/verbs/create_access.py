@@ -22,7 +22,8 @@ from orchestra.objects.kinds import (
 
 
 async def _create(kind: Kind, session: Session) -> int:
-    changes, made = Changes(session), kind.new()
+    changes = Changes(session)
+    made = kind.new()
     made.metadata.name = session.one_word("NAME")
     if kind in (ROLE, CLUSTER_ROLE):
         await _fill_role(made, session)
@@ -59,14 +60,16 @@ async def _fill_role(role: ApiObject, session: Session) -> None:
 
 
 def _fill_binding(binding: ApiObject, session: Session) -> None:
-    options, role = session.options, getattr(session.options, "role", "")
+    options = session.options
+    role = getattr(session.options, "role", "")
     if bool(role) == bool(options.clusterrole):
         raise UsageError(
             "exactly one of --clusterrole or --role must be specified"
             if hasattr(options, "role")
             else "--clusterrole is required"
         )
-    binding.roleRef.apiGroup, binding.roleRef.name = ROLE.group, role or options.clusterrole
+    binding.roleRef.apiGroup = ROLE.group
+    binding.roleRef.name = role or options.clusterrole
     binding.roleRef.kind = (ROLE if role else CLUSTER_ROLE).kind
     for kind, names in (("User", options.user), ("Group", options.group)):
         for name in names:
@@ -79,8 +82,10 @@ def _fill_binding(binding: ApiObject, session: Session) -> None:
 
 
 async def _token(session: Session) -> int:
-    options, name = session.options, session.one_word("SERVICEACCOUNT")
-    seconds, pod = math.ceil(options.duration), options.bound_object_name
+    options = session.options
+    name = session.one_word("SERVICEACCOUNT")
+    seconds = math.ceil(options.duration)
+    pod = options.bound_object_name
     session.say(
         await session.client.create_token(
             session.namespace, name, seconds=seconds, audiences=options.audience, pod=pod

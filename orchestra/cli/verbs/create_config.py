@@ -45,7 +45,8 @@ async def _generic(session: Session) -> int:
 
 
 async def _tls(session: Session) -> int:
-    cert, key = session.options.cert, session.options.key
+    cert = session.options.cert
+    key = session.options.key
     if not cert or not key:
         raise UsageError("key and cert must be specified")
     values = {"tls.crt": sources.read(cert), "tls.key": sources.read(key)}

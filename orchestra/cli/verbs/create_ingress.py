@@ -57,7 +57,8 @@ def ingress(name: str, rules: Sequence[str], default_backend: str = "") -> netwo
 
 
 async def _create(session: Session) -> int:
-    options, changes = session.options, Changes(session)
+    options = session.options
+    changes = Changes(session)
     made = ingress(generated.one_name(session.words, "ingress"), options.rule, options.default_backend)
     made.metadata.annotations.update(generated.annotations(options.annotation))
     if named := getattr(options, "class"):

@@ -12,7 +12,8 @@ from orchestra.pb import batch
 
 
 def _spec(session: Session, name: str, restart_policy: str) -> batch.JobSpec:
-    image, command = session.options.image, session.trailing or []
+    image = session.options.image
+    command = session.trailing or []
     if not image and not command:
         raise UsageError("nothing to run: give a command after --, or --image")
     spec = batch.JobSpec()
@@ -35,7 +36,8 @@ async def _from_cron_job(session: Session, name: str, source: str) -> batch.Job:
 
 
 async def _job(session: Session) -> int:
-    changes, name = Changes(session), generated.one_name(session.words, "job")
+    changes = Changes(session)
+    name = generated.one_name(session.words, "job")
     if source := getattr(session.options, "from"):
         job = await _from_cron_job(session, name, source)
     else:
@@ -47,7 +49,8 @@ async def _job(session: Session) -> int:
 
 
 async def _cron_job(session: Session) -> int:
-    changes, options = Changes(session), session.options
+    changes = Changes(session)
+    options = session.options
     made = batch.CronJob()
     made.metadata.name = generated.one_name(session.words, "cronjob")
     if not options.schedule:

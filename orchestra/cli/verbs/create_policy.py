@@ -38,7 +38,8 @@ def _bound(flag: str, text: str) -> meta.IntOrString | None:
 
 
 async def _budget(session: Session) -> int:
-    changes, options = Changes(session), session.options
+    changes = Changes(session)
+    options = session.options
     metadata = meta.ObjectMeta(name=session.one_word("NAME"))
     if bool(options.min_available) == bool(options.max_unavailable):
         raise UsageError("exactly one of --min-available and --max-unavailable must be specified")
@@ -53,7 +54,8 @@ async def _budget(session: Session) -> int:
 
 
 async def _quota(session: Session) -> int:
-    changes, options = Changes(session), session.options
+    changes = Changes(session)
+    options = session.options
     made = core.ResourceQuota(metadata=meta.ObjectMeta(name=session.one_word("NAME")))
     for pair in filter(None, options.hard.split(",")):
         name, _, amount = pair.partition("=")

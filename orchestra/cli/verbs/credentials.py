@@ -37,7 +37,9 @@ def _masters(session: Session) -> tuple[str, ...]:
 
 async def _create_token(session: Session) -> int:
     session.take_no_words()
-    options, masters, ttl = session.options, _masters(session), _ttl_seconds(session)
+    options = session.options
+    masters = _masters(session)
+    ttl = _ttl_seconds(session)
     if options.uses < 0:
         raise UsageError("--uses must not be negative; 0 means any number")
     made = await session.client.create_join_token(
@@ -60,7 +62,8 @@ async def _listed(session: Session, types: Sequence[int]) -> list[tuple[Credenti
     """Each credential, with the cells EXPIRES and AGE."""
     session.take_no_words()
     found = [each for each in await session.client.list_credentials() if each.type in types]
-    now, rows = session.now_ns() // NS_PER_SECOND, []
+    now = session.now_ns() // NS_PER_SECOND
+    rows = []
     for each in sorted(found, key=lambda each: (each.created_seconds, each.name)):
         left = each.expires_seconds - now
         expires = "never" if not each.expires_seconds else f"in {duration(left)}" if left > 0 else "expired"
@@ -96,12 +99,10 @@ async def _create_user(session: Session) -> int:
     from orchestra.security.pki.keys import new_key, public_key_of
     from orchestra.store.persistence.disk import SystemDisk, replace_file
 
-    options, name, masters, ttl = (
-        session.options,
-        session.one_word("NAME"),
-        _masters(session),
-        _ttl_seconds(session),
-    )
+    options = session.options
+    name = session.one_word("NAME")
+    masters = _masters(session)
+    ttl = _ttl_seconds(session)
     folder = Path(options.certificate_dir) if options.certificate_dir else None
     if folder is not None:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -41,7 +41,8 @@ def _page_at(url: str) -> str:
 
 async def _dashboard(session: Session) -> int:
     session.take_no_words()
-    options, client = session.options, session.client
+    options = session.options
+    client = session.client
     if session.credentials.as_user or session.credentials.as_groups:
         raise UsageError("the dashboard acts with your own credentials: leave out --as")
     if not 0 <= options.port < 65536:
@@ -49,7 +50,8 @@ async def _dashboard(session: Session) -> int:
     if 0 < options.ttl < 60:
         raise UsageError("--ttl must be at least 1m")
     page = options.url and _page_at(options.url)
-    user, settings = (await client.whoami()).name, session.settings
+    user = (await client.whoami()).name
+    settings = session.settings
     namespace = settings.namespace * (settings.namespace_given or not await client.can_i("list", "pods"))
     if page:
         session.say(sign_in_link(page, (await client.create_session(int(options.ttl))).code, namespace))
@@ -64,10 +66,8 @@ async def _dashboard(session: Session) -> int:
     task = asyncio.current_task()
     assert task is not None
     with listener:
-        offer, origin = (
-            await client.create_session(int(options.ttl)),
-            f"http://{HOST}:{listener.getsockname()[1]}",
-        )
+        offer = await client.create_session(int(options.ttl))
+        origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", offer.code, namespace)
         try:
             with untrusted(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):

@@ -29,7 +29,8 @@ _WORKLOADS = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB)
 
 async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
     """The object's events, None if they are not wanted."""
-    metadata, kind = obj.metadata, kind_of(obj)
+    metadata = obj.metadata
+    kind = kind_of(obj)
     if not session.options.show_events or printer_of(kind).describes_events == "never":
         return None
     fields = f"involvedObject.name={metadata.name},involvedObject.kind={kind.kind}"

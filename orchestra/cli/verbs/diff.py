@@ -32,7 +32,8 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-DIFFERENT, FAILED = 1, 2
+DIFFERENT = 1
+FAILED = 2
 _READS_MAX = 5
 _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 _PROGRAM = ("ORCHESTRA_EXTERNAL_DIFF", "KUBECTL_EXTERNAL_DIFF")
@@ -82,7 +83,8 @@ async def _diff(session: Session) -> int:
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
     session.warn_all(applier.loaded.problems)
-    failed, pairs = bool(applier.loaded.problems), []
+    failed = bool(applier.loaded.problems)
+    pairs = []
     for obj in applier.objects:
         try:
             live, merged = await _states(session, applier, obj)
@@ -129,7 +131,8 @@ async def _states(session: Session, applier: Applier, obj: ApiObject) -> tuple[A
 async def _run(session: Session, program: Sequence[str], pairs: Sequence[tuple[str, str, str]]) -> None:
     """Runs the user's diff program on two folders."""
     with tempfile.TemporaryDirectory(prefix="orchestra-diff-") as folder:
-        live, merged = Path(folder, "LIVE"), Path(folder, "MERGED")
+        live = Path(folder, "LIVE")
+        merged = Path(folder, "MERGED")
         for side in (live, merged):
             side.mkdir()
         for name, before, after in pairs:

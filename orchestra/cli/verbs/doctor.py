@@ -44,7 +44,8 @@ def _machine(purpose: Purpose, cluster: ClusterChecks) -> list[Finding]:
 
 def _fix(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
     """Applies the fixes of findings. Returns the problems that were fixed, and whether all fixes have run."""
-    fixable, fixed = [each for each in findings if each.fix], []
+    fixable = [each for each in findings if each.fix]
+    fixed = []
     if fixable and os.geteuid():
         session.warn("error: only root can fix this machine: run `sudo orchestra doctor --fix`")
         return [], False
@@ -119,7 +120,8 @@ async def _doctor(session: Session) -> int:
         report, all_fixed = _with_machine(session, cluster)
     else:
         skipped = f"this computer (it runs {NAME}, and masters and agents need Linux)"
-        report, all_fixed = _Report([], [], worst_first(cluster.findings), [skipped, *cluster.skipped]), True
+        report = _Report([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
+        all_fixed = True
     if options.output:
         session.write(STRUCTURED[options.output](_data(report)))
     else:

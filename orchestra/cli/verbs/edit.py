@@ -139,7 +139,8 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
 
 async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> bool:
     """Edits one object. Returns False if nothing was changed."""
-    kind, shown = kind_of(obj), manifest(obj, managed_fields=session.options.show_managed_fields)
+    kind = kind_of(obj)
+    shown = manifest(obj, managed_fields=session.options.show_managed_fields)
     path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
     mistakes: list[str] = []

@@ -53,13 +53,15 @@ def _walk(kind: Kind, path: Sequence[str]) -> tuple[Schema, Field | None, Schema
     Raises: OrchestraError for an unknown field.
     """
     holder: Schema = schema_of(kind.message)
-    field, inside = None, holder
+    field = None
+    inside = holder
     for step in path:
         if inside is None or step not in inside.by_name:
             near = difflib.get_close_matches(step, list(inside.by_name) if inside else [], 1, 0.6)
             hint = f', did you mean "{near[0]}"?' if near else ""
             raise OrchestraError(f'field "{step}" does not exist{hint}')
-        holder, field = inside, inside.by_name[step]
+        holder = inside
+        field = inside.by_name[step]
         inside = field.schema  # type: ignore[assignment]
     return holder, field, inside
 
@@ -157,7 +159,8 @@ async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str
         for name in ("apiVersion", "kind", "metadata")
     }
     every_object["metadata"] |= {**_as_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
-    schema, recursive = json.loads(served.schema or "{}"), session.options.recursive
+    schema = json.loads(served.schema or "{}")
+    recursive = session.options.recursive
     lines = [*_names(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
     return "".join(printable(line) + "\n" for line in lines)
 

@@ -29,7 +29,9 @@ def _where_to_point(addresses: Sequence[str], *, is_local: bool, is_public: bool
 
 def advice(ingress: networking.Ingress, route: Route, port: int, outcome: Outcome) -> Iterator[str]:
     """Yields the lines about a route of an Ingress that has an address. `port` is the Service's."""
-    its, host, issuer = ingress.metadata, route.host, issuer_of(ingress, route.host)
+    its = ingress.metadata
+    host = route.host
+    issuer = issuer_of(ingress, route.host)
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
@@ -69,7 +71,9 @@ def complaint(ingress: networking.Ingress, route: Route, outcome: Outcome) -> st
 
 async def advise(session: Session, ingress: networking.Ingress, routes: Sequence[Route], port: int) -> int:
     """Waits for the routes, prints their addresses, and returns the command's exit code."""
-    client, its, seconds = session.client, ingress.metadata, session.options.timeout
+    client = session.client
+    its = ingress.metadata
+    seconds = session.options.timeout
     say = session.hint if session.options.output else session.say
     now = asyncio.get_running_loop().time
     end = now() + seconds

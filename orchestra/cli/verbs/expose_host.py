@@ -81,7 +81,8 @@ def with_routes(
 
     Raises: OrchestraError if another Ingress has one of the routes.
     """
-    made, its = copy.deepcopy(ingress), ingress.metadata
+    made = copy.deepcopy(ingress)
+    its = ingress.metadata
     others = [
         each for each in others if (each.metadata.namespace, each.metadata.name) != (its.namespace, its.name)
     ]
@@ -126,9 +127,11 @@ async def expose_host(
     new_service: Callable[[int], core.Service],
 ) -> int:
     """Makes or reuses an object's Service and its Ingress. `new_service` builds the Service for a port."""
-    options, client = session.options, session.client
+    options = session.options
+    client = session.client
     service, port, is_new = await _service(session, obj, new_service)
-    namespace, name = service.metadata.namespace, service.metadata.name
+    namespace = service.metadata.namespace
+    name = service.metadata.name
     routes = [Route(host, path, name, has_tls=True) for host, path in wanted]
     others = await _ingresses(session, namespace)
     # A name that `up` has given by itself makes way, or it would win as the older one.
@@ -173,7 +176,9 @@ async def _service(
     session: Session, obj: ApiObject, new_service: Callable[[int], core.Service]
 ) -> tuple[core.Service, int, bool]:
     """Returns the Service, its port, and whether it has yet to be created."""
-    options, kind, its = session.options, kind_of(obj), obj.metadata
+    options = session.options
+    kind = kind_of(obj)
+    its = obj.metadata
     wanted = "".join(options.port)
     name = options.name or its.name[:63]
     found = await _get(session, SERVICE, its.namespace, name)

@@ -116,7 +116,8 @@ async def status(session: Session) -> int:
     session.take_no_words()
     async with operation(session, _saved(session), changes=False) as fleet:
         await _survey(fleet)
-        members, nodes = {}, {}
+        members = {}
+        nodes = {}
         try:
             members = await fleet.control.members()
             nodes = {node.metadata.name: node for node in await fleet.control.objects("nodes")}
@@ -158,7 +159,8 @@ def _row(remote: Remote, member: Member | None, node: ApiObject) -> list[str]:
 
 async def upgrade(session: Session) -> int:
     """Takes hosts to another release."""
-    options, targets = session.options, dict[Remote, str]()
+    options = session.options
+    targets = dict[Remote, str]()
 
     async def prepare(bundles: Bundles, release: str, remote: Remote) -> None:
         if not remote.installed.roles or not remote.installed.release:
@@ -206,7 +208,8 @@ async def remove(session: Session) -> int:
     """Takes hosts out, one by one."""
     if not session.words:
         raise UsageError("name the hosts to remove")
-    options, saved = session.options, _saved(session)
+    options = session.options
+    saved = _saved(session)
     async with operation(session, saved) as fleet:
         await _survey(fleet)
         remotes = fleet.named(session.words)
@@ -233,7 +236,8 @@ async def remove(session: Session) -> int:
 async def reset(session: Session) -> int:
     """Uninstalls all hosts."""
     session.take_no_words()
-    options, saved = session.options, _saved(session)
+    options = session.options
+    saved = _saved(session)
     if not options.yes:
         hosts = ", ".join(host.target for host in saved.hosts)
         lost = "objects and volumes" if options.delete_data else "objects"

@@ -52,7 +52,8 @@ def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str
 @asynccontextmanager
 async def operation(session: Session, saved: SavedFleet, *, changes: bool = True) -> AsyncIterator[Operation]:
     """Connects to the fleet's hosts as the flags say. Only one command at a time changes a fleet."""
-    options, progress = session.options, Progress(session.out)
+    options = session.options
+    progress = Progress(session.out)
 
     def password(prompt: str) -> str:
         with progress.paused():

@@ -204,7 +204,8 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
         revision = None
         if name:
             obj = await session.client.get(kind, scope(kind, session.namespace), name)
-            revision, first = int(obj.metadata.resourceVersion or 0), [obj]
+            revision = int(obj.metadata.resourceVersion or 0)
+            first = [obj]
         else:
             answer = await session.client.list(
                 kind,
@@ -212,7 +213,8 @@ async def _watch(session: Session, output: Output, selection: Selection) -> int:
                 labels=options.selector,
                 fields=options.field_selector,
             )
-            revision, first = answer.revision, answer.items
+            revision = answer.revision
+            first = answer.items
         if not options.watch_only and first:
             rows.show(first)
         try:

@@ -43,7 +43,8 @@ def _means_masters(session: Session) -> bool:
 
 async def _on_nodes(session: Session, act: Callable[[str], Awaitable[None]]) -> list[str]:
     """Runs `act` on each node that the flags select. Returns an error line for each node that failed."""
-    nodes, selector = session.options.node, session.options.selector
+    nodes = session.options.node
+    selector = session.options.selector
     if nodes and selector:
         raise UsageError("give --node or --selector, not both")
     nodes = nodes or [each.metadata.name for each in (await session.client.list(NODE, labels=selector)).items]
@@ -98,7 +99,8 @@ async def _ls(session: Session) -> int:
         found.extend([(node, each) for each in await session.client.node_images(node)])
 
     failures = await _on_nodes(session, ask)
-    rows, items = [], []
+    rows = []
+    items = []
     for node, image in sorted(found, key=lambda each: (each[0], each[1].id)):
         repository, _, digest = image.id.partition("@")
         used = "in use" if image.in_use else f"{duration(image.unused_seconds)} ago"
@@ -112,7 +114,9 @@ async def _ls(session: Session) -> int:
 
 
 async def _pull(session: Session) -> int:
-    references, secrets, failures = _references(session), [], []
+    references = _references(session)
+    secrets = []
+    failures = []
     for name in session.options.secret:
         if not (logins := logins_of(await session.client.get(SECRET, session.namespace, name))):
             raise OrchestraError(f'secret "{name}" has no login: see orchestra create secret docker-registry')
@@ -123,13 +127,15 @@ async def _pull(session: Session) -> int:
 
 
 async def _pull_on(session: Session, name: str, secrets: Sequence[bytes], node: str) -> None:
-    shown_at, shown = time.monotonic(), ""
+    shown_at = time.monotonic()
+    shown = ""
 
     def progress(arrived: int, total: int) -> None:
         nonlocal shown_at, shown
         line = f"node/{node}: pulling {name}{amount_pulled(arrived, total)}"
         if line != shown and time.monotonic() - shown_at >= _PROGRESS_S:
-            shown_at, shown = time.monotonic(), line
+            shown_at = time.monotonic()
+            shown = line
             session.hint(line)
 
     image = await session.client.pull_image(
@@ -139,7 +145,8 @@ async def _pull_on(session: Session, name: str, secrets: Sequence[bytes], node: 
 
 
 async def _rm(session: Session) -> int:
-    references, failures = _references(session), []
+    references = _references(session)
+    failures = []
     if _means_masters(session):
         from orchestra.cli.images.masters_images import remove_all
 
@@ -150,7 +157,8 @@ async def _rm(session: Session) -> int:
 
 
 async def _remove(session: Session, reference: Reference) -> list[str]:
-    names, removed = set(reference.names_on_nodes()), []
+    names = set(reference.names_on_nodes())
+    removed = []
 
     async def remove(node: str) -> None:
         if any(names & {each.id, *each.names} for each in await session.client.node_images(node)):

@@ -24,7 +24,8 @@ async def save(session: Session) -> int:
     from orchestra.images.building.archives import Named, write_archive
 
     names = list(dict.fromkeys(map(parse_reference, session.words)))
-    platforms, path = platforms_of(session.options.platform), Path(session.options.output)
+    platforms = platforms_of(session.options.platform)
+    path = Path(session.options.output)
     async with shipping(session, session.warn) as ship:
         with _replacing(file_to_replace(path)) as file:
             images = []

@@ -17,7 +17,9 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 async def write_kubeconfig(session: Session) -> int:
     """Runs the command."""
     session.take_no_words()
-    options, credentials, settings = session.options, session.credentials, session.settings
+    options = session.options
+    credentials = session.credentials
+    settings = session.settings
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
     masters = await masters_of(session)

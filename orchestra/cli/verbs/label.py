@@ -40,7 +40,8 @@ def split_words(words: Sequence[str], what: str) -> tuple[list[str], Edits]:
     Raises: UsageError for invalid and for contradicting changes.
     """
     first = next((at for at, word in enumerate(words) if _is_edit(word)), len(words))
-    named, rest = list(words[:first]), words[first:]
+    named = list(words[:first])
+    rest = words[first:]
     sets: dict[str, str] = {}
     removes: list[str] = []
     for word in rest:
@@ -120,7 +121,9 @@ def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
 async def _one(
     session: Session, changes: Changes, obj: ApiObject, edits: Edits, what: str, field: str
 ) -> None:
-    options, kind, metadata = session.options, kind_of(obj), obj.metadata
+    options = session.options
+    kind = kind_of(obj)
+    metadata = obj.metadata
     patch = _apply(edits, getattr(metadata, field), options.overwrite, what)
     for key in edits.remove:
         if key not in getattr(metadata, field):

@@ -58,7 +58,8 @@ def _line_range(session: Session) -> _LineRange:
 
 async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     """The pods that the line names, and the argument after them, which may be a container."""
-    options, words = session.options, session.words
+    options = session.options
+    words = session.words
     if options.selector:
         if words:
             raise UsageError("only a selector (-l) or a POD name is allowed")

@@ -84,7 +84,8 @@ async def members_seen(session: Session) -> api.MembersResponse:
         member.active = seen is not None
         own = next((each for each in seen.members if each.id == member.id), None) if seen else None
         if own is not None:
-            member.reason, member.problem = own.reason, own.problem
+            member.reason = own.reason
+            member.problem = own.problem
     return answer
 
 
@@ -103,7 +104,8 @@ async def members_at(session: Session, address: str) -> api.MembersResponse | No
 
 
 async def _add(session: Session) -> int:
-    options, form = session.options, _form(session)
+    options = session.options
+    form = _form(session)
     if len(session.words) != 1:
         raise UsageError("exactly one NAME, the new master's, is required")
     new = session.words[0]

@@ -18,7 +18,8 @@ OVERRIDES = (
 
 def overridden(session: Session, made: ApiObject) -> ApiObject:
     """The object with the patch applied. Raises: UsageError."""
-    text, how = session.options.overrides, session.options.override_type
+    text = session.options.overrides
+    how = session.options.override_type
     if not text:
         return made
     from orchestra.cli.verbs.patch import parse_patch

@@ -55,7 +55,8 @@ def parse_ports(word: str, pod: core.Pod, named: ApiObject) -> _Ports:
         port = next((p for p in service.spec.ports if remote in (p.name, str(p.port))), None)
         if port is None:
             raise UsageError(f"service {service.metadata.name} does not have a port {remote}")
-        shown, chosen = str(port.port), str(intstr.value_of(port.targetPort) or port.port)
+        shown = str(port.port)
+        chosen = str(intstr.value_of(port.targetPort) or port.port)
     number = next((p.containerPort for p in declared if p.name and p.name == chosen), 0)
     if not number and names.port_name(chosen) is None:
         raise UsageError(f'pod {pod.metadata.name} does not have a port named "{chosen}"')
@@ -113,7 +114,8 @@ async def _listen(
     session: Session, stack: AsyncExitStack, pod: core.Pod, ports: _Ports, addresses: list[str]
 ) -> None:
     """Listens on each address, with the same port on all. Raises: OrchestraError if none is available."""
-    local, failed = ports.local, ""
+    local = ports.local
+    failed = ""
     heard = False
     for address in addresses:
         forward = session.client.port_forward(
@@ -129,7 +131,8 @@ async def _listen(
                 session.warn(message)
             failed = failed or message
             continue
-        local, heard = forward.port, True
+        local = forward.port
+        heard = True
 
         def failing(error: ApiError, local: int = local) -> None:
             reason = "; ".join(sentences(error))

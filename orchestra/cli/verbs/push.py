@@ -23,7 +23,8 @@ async def run(session: Session) -> int:
     """Builds an image of the source, or reads it from an archive, and sends it to the masters."""
     if len(session.words) != 2:
         raise UsageError("name what to send and the image's name, as in: orchestra push ./app web:1")
-    source, name = Path(session.words[0]), parse_reference(session.words[1])
+    source = Path(session.words[0])
+    name = parse_reference(session.words[1])
     if name.host or name.digest:
         raise UsageError(f"the masters' images are named NAME:TAG, without a host or a digest; got {name}")
     if not source.exists():

@@ -62,7 +62,8 @@ def _line(move: Move) -> str:
 
 async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     """Evicts the pod of a move. Returns "" if it is evicted, and otherwise the reason why it stays."""
-    its, why = move.pod.metadata, ""
+    its = move.pod.metadata
+    why = ""
     # It tries three times, because a budget's status may not count the previous replacement yet.
     for seconds in (0, 0.2, 2):
         await asyncio.sleep(seconds)
@@ -98,7 +99,8 @@ async def _move(session: Session, move: Move) -> str:
 async def _rebalance(session: Session) -> int:
     if session.words:
         raise UsageError(f"rebalance takes no arguments, got {session.words[0]!r}")
-    changes, moved = Changes(session), 0
+    changes = Changes(session)
+    moved = 0
     left_alone: set[str] = set()
     if changes.client_only or changes.server_only:
         for planned in await _plan(session, left_alone, heeds_budgets=True):

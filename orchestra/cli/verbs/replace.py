@@ -68,7 +68,8 @@ async def _one(session: Session, changes: Changes, loaded: Loaded, obj: ApiObjec
 
 async def _remove(session: Session, changes: Changes, obj: ApiObject) -> None:
     """Deletes the existing object, if there is one, and waits until it is gone."""
-    kind, name = kind_of(obj), obj.metadata.name
+    kind = kind_of(obj)
+    name = obj.metadata.name
     try:
         old, removed = await session.client.delete(
             kind, scope(kind, obj.metadata.namespace), name, grace_seconds=0

@@ -66,7 +66,8 @@ async def _run(session: Session) -> int:
 
 async def _run_attached(session: Session, pod: core.Pod) -> int:
     """Attaches until the container ends. Returns its exit code with --restart=Never, else 0."""
-    options, metadata = session.options, pod.metadata
+    options = session.options
+    metadata = pod.metadata
     try:
         code = await attach_when_running(
             session,

@@ -35,7 +35,9 @@ async def _scale(session: Session) -> int:
 
 
 async def _one(session: Session, changes: Changes, obj: ApiObject) -> None:
-    options, kind, metadata = session.options, kind_of(obj), obj.metadata
+    options = session.options
+    kind = kind_of(obj)
+    metadata = obj.metadata
     if not kind.scalable and not kind.is_built_in:
         raise OrchestraError(
             f"cannot scale {qualified(kind)}/{metadata.name}: its definition has no subresource scale"
@@ -57,7 +59,8 @@ async def _one(session: Session, changes: Changes, obj: ApiObject) -> None:
         )
     if not changes.client_only:
         scale = autoscaling.Scale()
-        scale.metadata.name, scale.metadata.namespace = metadata.name, metadata.namespace
+        scale.metadata.name = metadata.name
+        scale.metadata.namespace = metadata.namespace
         if options.resource_version:
             scale.metadata.resourceVersion = options.resource_version
         scale.spec.replicas = options.replicas

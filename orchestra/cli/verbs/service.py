@@ -74,7 +74,8 @@ def _start(session: Session, *, anew: bool = False) -> int:
 
 def _reload(session: Session) -> int:
     service = _installed(session)
-    role, status = service.layout.role, service.status()
+    role = service.layout.role
+    status = service.status()
     if not status.pid:
         raise OrchestraError(f"the {role} is {status.text}; only one that runs can reload")
     service.reload()

@@ -9,7 +9,8 @@ from orchestra.pb import core
 
 def address_lines(service: core.Service, nodes: Sequence[str], *, has_cluster_ips: bool) -> Iterator[str]:
     """A line for each port that this machine reaches. nodes: the addresses that serve its node ports."""
-    name, spec = service.metadata.name, service.spec
+    name = service.metadata.name
+    spec = service.spec
     if (service.metadata.namespace, name) == ("default", "kubernetes"):
         return
     for port in spec.ports:

@@ -56,7 +56,8 @@ def _input_lines() -> list[str]:
 
 async def _imported(session: Session) -> list[core.EnvVar]:
     """Returns a variable for each key that --from and --keys name. Each refers to its key."""
-    source, keys = getattr(session.options, "from"), session.options.keys
+    source = getattr(session.options, "from")
+    keys = session.options.keys
     if not source:
         if keys:
             raise UsageError("--keys needs --from=configmap/NAME or --from=secret/NAME")
@@ -76,7 +77,8 @@ async def _imported(session: Session) -> list[core.EnvVar]:
                 f"two keys of {source} would both become {variable.name}: choose with --keys"
             )
         reference = getattr(variable.valueFrom, _KEY_REFERENCES[kind])
-        reference.localObjectReference.name, reference.key = name, key
+        reference.localObjectReference.name = name
+        reference.key = key
         variables[variable.name] = variable
     return list(variables.values())
 

@@ -60,7 +60,8 @@ async def _list(session: Session) -> int:
     session.take_no_words()
     found = await askers(session.client, session.namespace, lambda what: session.warn(f"Left out: {what}"))
     options = session.options
-    now, first = session.now_ns() // NS_PER_SECOND, 0 if options.all_namespaces else 1
+    now = session.now_ns() // NS_PER_SECOND
+    first = 0 if options.all_namespaces else 1
     rows = [
         _row(obj, it, now)[first:] for obj in found for it in https.read_standings(obj.metadata.annotations)
     ]

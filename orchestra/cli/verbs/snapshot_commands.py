@@ -166,7 +166,8 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, place, items=items)
     keys = _save_keys(session, path, keyring_in(data_dir))
-    info, uncommitted = saved.info, saved.uncommitted
+    info = saved.info
+    uncommitted = saved.uncommitted
     if not session.options.output:
         session.say(f"Snapshot saved at {path}")
         session.say(f"It holds the log of {saved.name} up to term {info.term}, index {info.index}")
@@ -262,7 +263,8 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     from orchestra.store.persistence.disk import SystemDisk
     from orchestra.store.replication.backup import copy_without, restore_backup, store_of
 
-    data_dir, store = Path(session.options.data_dir), store_of(path)
+    data_dir = Path(session.options.data_dir)
+    store = store_of(path)
     if not (session.options.no_keys and (trust := backups.trust_in(store))):
         # Only a file that was saved by hand has its keys beside it.
         has_keys = session.options.key_file or path == _file(session)
@@ -273,7 +275,8 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     else:
         with tempfile.TemporaryDirectory() as folder:
             copy_without(path, backups.needing_keys(trust), copy := Path(folder, "backup"))
-            keys, info = backups.new_keys(), restore_backup(SystemDisk(), copy, data_dir, bootstrap)
+            keys = backups.new_keys()
+            info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
             f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"

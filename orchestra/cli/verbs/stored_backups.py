@@ -48,7 +48,8 @@ async def local_backup(
     """Yields the backup that `text` or the line's one word names, as a file. A folder means its newest."""
     if not text and len(session.words) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
-    text, name = text or session.words[0], ""
+    text = text or session.words[0]
+    name = ""
     if "://" not in text and not os.path.isdir(text):
         yield Path(text)
         return

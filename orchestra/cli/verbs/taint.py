@@ -60,7 +60,8 @@ def edited(taints: Sequence[core.Taint], edits: Sequence[Edit], *, overwrite: bo
 
 
 async def _taint(session: Session) -> int:
-    options, changes = session.options, Changes(session)
+    options = session.options
+    changes = Changes(session)
     words = session.words
     # Names of nodes contain neither ":" nor "=" and do not end with "-".
     first = next((at for at, word in enumerate(words) if ":" in word or "=" in word or word.endswith("-")), 0)

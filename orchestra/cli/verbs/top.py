@@ -98,13 +98,15 @@ async def _pods(session: Session, name: str) -> int:
     rows = pod_rows(answer.pods, by=options.sort_by, containers=options.containers, total=options.sum)
     header = ["NAMESPACE", *names, "CPU(cores)", "MEMORY(bytes)"]
     if not options.all_namespaces:
-        header, rows = header[1:], [row[1:] for row in rows]
+        header = header[1:]
+        rows = [row[1:] for row in rows]
     session.write(plain_table(header, rows, headers=not options.no_headers))
     return 0
 
 
 async def _top(session: Session) -> int:
-    options, words = session.options, session.words
+    options = session.options
+    words = session.words
     kind = kind_named(words[0]) if words else None
     if kind not in (NODE, POD) or len(words) > 2:
         raise UsageError("name what to measure: top node [NAME] or top pod [NAME]")

@@ -222,7 +222,8 @@ async def _watch(
     from orchestra.cli.verbs.push import workload_name
     from orchestra.hosts.local.watched_folder import App, Output, WatchedFolder
 
-    options, folder = session.options, Path(session.options.watch).resolve()
+    options = session.options
+    folder = Path(session.options.watch).resolve()
     app = App(folder, workload_name(folder.name), options.include, options.app_port)
     output = Output(progress.say, session.write, lambda error: progress.say("\n".join(sentences(error))))
     ship = partial(shipping, session, progress.say, cluster.server, client)

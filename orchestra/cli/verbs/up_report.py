@@ -61,7 +61,8 @@ def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) ->
     The current context stays, since terminals that work on its cluster would change clusters unnoticed, and
     again at Ctrl-C.
     """
-    settings, lines = settle(environment=environment), []
+    settings = settle(environment=environment)
+    lines = []
     # Without its context, a command has neither the credentials nor the namespace of the other cluster.
     context = load_config(environment).current
     own_config = shlex.quote(str(data_dir / "config.yaml"))

@@ -105,7 +105,8 @@ def _copy_row(copy: Copy) -> list[str]:
 
 
 def _volume_row(volume: storage.PersistentVolume) -> list[str]:
-    copies, spec = read_copies(volume), volume.spec
+    copies = read_copies(volume)
+    spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
     if why := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {why}"
@@ -126,10 +127,8 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
 async def _list(session: Session) -> int:
     (claim,) = _words(session, "[CLAIM]")
     if claim:
-        columns, nothing = (
-            ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"],
-            f'Claim "{claim}" has no snapshots.',
-        )
+        columns = ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"]
+        nothing = f'Claim "{claim}" has no snapshots.'
         volume = await Claim(session, session.namespace, claim).volume()
         rows = [_copy_row(copy) for copy in read_copies(volume).all()]
     else:
@@ -138,7 +137,8 @@ async def _list(session: Session) -> int:
         rows = sorted(_volume_row(volume) for volume in found.items if volumes.node_of(volume))
         nothing = "No volumes found."
         if not session.options.all_namespaces:
-            columns, rows = columns[1:], [row[1:] for row in rows if row[0] == session.namespace]
+            columns = columns[1:]
+            rows = [row[1:] for row in rows if row[0] == session.namespace]
             nothing = f"No volumes found in {session.namespace} namespace."
     if rows:
         session.write(plain_table(columns, rows, headers=not session.options.no_headers))

@@ -88,7 +88,8 @@ async def _restore(session: Session, annex: Annex, saved: SavedVolume, node: str
     if not node:
         raise OrchestraError("no ready node can run its pods: name one with --to")
     await session.client.get(NODE, "", node)
-    claim, name = Claim(session, saved.namespace, saved.claim), f"from-backup-{secrets.token_hex(4)}"
+    claim = Claim(session, saved.namespace, saved.claim)
+    name = f"from-backup-{secrets.token_hex(4)}"
 
     def add_snapshot(copies: Copies) -> None:
         copies.snapshots.append(Copy(name, node, f"{record.SNAPSHOTS_FOLDER}/{name}", int(time.time())))

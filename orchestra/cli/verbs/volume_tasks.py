@@ -87,7 +87,8 @@ class Claim:
 
     async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.Ended:
         """Prints a task's stages, and returns how it has ended."""
-        session, said = self.session, set()
+        session = self.session
+        said = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
             if found is None or volumes.is_to_erase(found):

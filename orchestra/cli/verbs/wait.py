@@ -52,7 +52,8 @@ def holds_of(text: str) -> Callable[[ApiObject], bool]:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
-        steps, wanted = relaxed_path(rest[: end + 1]), rest[end + 2 :]
+        steps = relaxed_path(rest[: end + 1])
+        wanted = rest[end + 2 :]
 
         def valued(obj: ApiObject) -> bool:
             found = [show(value) for value in find_path(steps, manifest(obj))]

@@ -92,7 +92,8 @@ def _manifests(session: Session) -> dict[str, list[ApiObject]]:
 
 async def _as_applied(session: Session, reading: Reading, obj: ApiObject) -> ApiObject:
     """Returns a workload as `apply` would leave it. A pod that differs from the stored one is a new one."""
-    its, is_pod = obj.metadata, kind_of(obj) is POD
+    its = obj.metadata
+    is_pod = kind_of(obj) is POD
     its.ClearField("resourceVersion")
     if not its.name and its.generateName:
         its.name = f"{its.generateName}new"
@@ -101,7 +102,8 @@ async def _as_applied(session: Session, reading: Reading, obj: ApiObject) -> Api
     except (Forbidden, NotFound, Invalid) as error:
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
-        applied, outcome = checked_here(obj), "created"
+        applied = checked_here(obj)
+        outcome = "created"
         for stored in await reading.stored(kind_of(obj), its.namespace):
             if stored.metadata.name == its.name:
                 applied.metadata.uid = stored.metadata.uid
@@ -205,7 +207,8 @@ async def _items(session: Session) -> tuple[list[_Item], Reading]:
     if filenames(session):
         results, reading = await _from_manifests(session)
         return [_Item(_subject_of(each.asked), Diagnosis(), each) for each in results], reading
-    named, reading = await _named(session), Reading(session)
+    named = await _named(session)
+    reading = Reading(session)
     if isinstance(named, str):
         try:
             explanation = await session.client.explain_url(named)

@@ -31,7 +31,8 @@ def named_namespace(session: Session) -> str:
 
 async def unplaced_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
     """Returns the pod itself or some pods of a workload, if they are reported to wait for a node."""
-    kind, pods = kind_of(obj), [obj]
+    kind = kind_of(obj)
+    pods = [obj]
     if kind is not POD:
         strategy = strategy_of(kind) if kind.is_built_in else None
         if strategy is None or not strategy.pod_template(obj) or not (labels := strategy.pod_selector(obj)):

@@ -55,7 +55,8 @@ def short_lines(result: Result, namespace: str) -> list[str]:
 
 def data_of(result: Result, namespace: str) -> dict[str, Any]:
     """Returns the answer for `-o json` and `-o yaml`."""
-    answer, its = result.answer, result.asked.metadata
+    answer = result.answer
+    its = result.asked.metadata
     advice = []
     for each in answer.advice:
         sentence, commands = advice_of(answer, each, namespace)
@@ -112,8 +113,10 @@ def _pod_name(answer: Answer) -> str:
 
 def verdict_of(result: Result) -> str:
     """Returns the sentence that says where the pods are or would go."""
-    answer, name = result.answer, target_of(result.asked)
-    subject, pod = answer.subject, answer.pod
+    answer = result.answer
+    name = target_of(result.asked)
+    subject = answer.subject
+    pod = answer.pod
     if result.is_about_pod:
         if pod.spec.nodeName:
             verb = (
@@ -127,7 +130,8 @@ def verdict_of(result: Result) -> str:
         return f"{name} would go to {node}{' or an equal node' * (len(set(best)) < len(best))}."
     has = [each.spec.nodeName for each in subject.placed]
     new = [] if result.hidden else [each.node for each in answer.outcome.placements]
-    left, parts = subject.replicas - len(has) - len(new), []
+    left = subject.replicas - len(has) - len(new)
+    parts = []
     if has:
         parts.append(f"{len(has)} {'is' if len(has) == 1 else 'are'} on {_nodes_text(has)}")
     if new:
@@ -165,13 +169,15 @@ def _limits(result: Result) -> list[str]:
 
 
 def _introduction(result: Result) -> str:
-    answer, pod = result.answer, result.answer.pod
+    answer = result.answer
+    pod = result.answer.pod
     asks = some([f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests])
     name = "It" if result.is_about_pod else as_sentence(_pod_name(answer)).replace("Pod/", "pod/")
     text = f"{name} asks {asks or 'no resources'}."
     if result.hidden:
         return text
-    fits, verb = sum(not node.reasons for node in answer.nodes), "would fit" if pod.spec.nodeName else "fit"
+    fits = sum(not node.reasons for node in answer.nodes)
+    verb = "would fit" if pod.spec.nodeName else "fit"
     if len(answer.nodes) == 1:
         does = "would" if pod.spec.nodeName else "does"
         count = f"the only node in question {does}{' not' * (not fits)} fit"

@@ -157,13 +157,15 @@ class _Evictions:
                     group.create_task(self._await_replacements(owner, tasks))
 
     def _follow(self, pod: core.Pod) -> None:
-        owner, scalable = owner_of(pod), scalable_controller(pod)
+        owner = owner_of(pod)
+        scalable = scalable_controller(pod)
         if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
             self._followed.setdefault(owner, _Followed(WorkloadReader(self._client, scalable[0], owner)))
 
     async def _await_replacements(self, owner: Owner, leaving: Sequence[asyncio.Task[None]]) -> None:
         await asyncio.wait(leaving)
-        followed, name = self._followed[owner], f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
+        followed = self._followed[owner]
+        name = f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
         if not (before := followed.ready_before):
             return
 
@@ -190,7 +192,8 @@ class _Evictions:
         return self._patient_until is None or asyncio.get_running_loop().time() < self._patient_until
 
     async def _take_off(self, pod: core.Pod) -> None:
-        deletes, dry_run = self._options.disable_eviction, self._options.dry_run
+        deletes = self._options.disable_eviction
+        dry_run = self._options.dry_run
         self._say(f"{'deleting' if deletes else 'evicting'} pod {name_of(pod)}")
         if dry_run != "client":
             await self._insist(pod)
@@ -202,7 +205,9 @@ class _Evictions:
 
     async def _insist(self, pod: core.Pod) -> None:
         """Asks until the pod's budgets allow it. The pod's uid makes a repeated request harmless."""
-        name, backoff, unanswered = f"pod {name_of(pod)}", Backoff(*_RETRY_MS), 0
+        name = f"pod {name_of(pod)}"
+        backoff = Backoff(*_RETRY_MS)
+        unanswered = 0
         while True:
             try:
                 return await self._attempt(pod)
@@ -242,10 +247,12 @@ class _Evictions:
             return None
 
     async def _request(self, pod: core.Pod) -> None:
-        options, metadata = self._options, pod.metadata
+        options = self._options
+        metadata = pod.metadata
 
         async def ask(call: Callable[..., Awaitable[object]]) -> None:
-            grace, dry_run = options.grace_seconds, bool(options.dry_run)
+            grace = options.grace_seconds
+            dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
                 # With 0 it would be replaced while it may still run.
                 grace = 1

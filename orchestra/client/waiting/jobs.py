@@ -38,7 +38,8 @@ def _newest_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
 
 async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
     """Returns the Job's pods, its latest attempt first. It waits for a pod that is about to start."""
-    namespace, uid = job.metadata.namespace, job.metadata.uid
+    namespace = job.metadata.namespace
+    uid = job.metadata.uid
 
     def started(pods: Mapping[str, core.Pod]) -> bool:
         return any(
@@ -76,7 +77,8 @@ async def wait_for_job(
 
     A failed Job is no error here, because an error would end the cluster of `orchestra up`.
     """
-    namespace, name = job.metadata.namespace, job.metadata.name
+    namespace = job.metadata.namespace
+    name = job.metadata.name
 
     def rests(found: Mapping[str, batch.Job]) -> bool:
         nonlocal job

@@ -20,7 +20,8 @@ async def last_copies(
 
     `waiting` has an entry for each copy meanwhile. Raises: ApiError.
     """
-    pause, said = _POLL_SECONDS[0], set[str]()
+    pause = _POLL_SECONDS[0]
+    said = set[str]()
     while True:
         left = await _left(client, node)
         waiting.clear()

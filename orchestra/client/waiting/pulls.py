@@ -31,7 +31,9 @@ class Pulls:
         failed: Callable[[str], None],
         advanced: Callable[[], None] = lambda: None,
     ) -> None:
-        self._show, self._failed, self._advanced = show, failed, advanced
+        self._show = show
+        self._failed = failed
+        self._advanced = advanced
         # The most so far, so that a pull that keeps starting over does not count as advancing.
         self._arrived: dict[tuple[str, str], float] = {}
         self._causes: set[str] = set()
@@ -57,7 +59,8 @@ class Pulls:
             return
         where = f"pod/{pod.metadata.name}"
         for container in (*pod.status.initContainerStatuses, *pod.status.containerStatuses):
-            reason, message = container.state.waiting.reason, container.state.waiting.message
+            reason = container.state.waiting.reason
+            message = container.state.waiting.message
             key = pod.spec.nodeName, message.rpartition(": ")[0]
             if reason in PULL_FAILURES and message not in self._causes:
                 self._causes.add(message)

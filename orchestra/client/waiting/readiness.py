@@ -42,7 +42,8 @@ async def wait_for_object(
     """
     seconds = seconds or ROLLOUT_SECONDS
     kind = kind_of(obj)
-    namespace, name = obj.metadata.namespace, obj.metadata.name
+    namespace = obj.metadata.namespace
+    name = obj.metadata.name
     label = f"{kind.singular}/{name}"
 
     def done(objects: Mapping[str, ApiObject]) -> bool:

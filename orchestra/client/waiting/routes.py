@@ -24,7 +24,8 @@ from orchestra.pb import networking
 if TYPE_CHECKING:
     from orchestra.client.client import Client
 
-_CONNECT_S, _ANSWER_S = 2.0, 5.0
+_CONNECT_S = 2.0
+_ANSWER_S = 5.0
 # A proxy that has yet to get a new route answers 404, as an application may.
 _APPLIED_S: Final = 0.5
 _MEANINGS: Final = {
@@ -56,12 +57,17 @@ async def wait_for_route(
 
     It calls `address`, by default the first one in the status. Raises: ApiError.
     """
-    now, backoff, its = asyncio.get_running_loop().time, Backoff(10, 250), ingress.metadata
+    now = asyncio.get_running_loop().time
+    backoff = Backoff(10, 250)
+    its = ingress.metadata
     began = now()
     while True:
         ingress = await client.get(INGRESS, its.namespace, its.name)
-        addresses, port = addresses_of(ingress), port_of(ingress, has_tls=route.has_tls)
-        status, why_not, may_change = 0, "", True
+        addresses = addresses_of(ingress)
+        port = port_of(ingress, has_tls=route.has_tls)
+        status = 0
+        why_not = ""
+        may_change = True
         if addresses:
             status, why_not, may_change = await _request(address or addresses[0], port, route)
         if status == 404:
@@ -132,7 +138,8 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
     from cryptography import x509
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     with contextlib.suppress(ssl.SSLError, ValueError, x509.ExtensionNotFound):
         await writer.start_tls(context, server_hostname=host)
         shown = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(True))

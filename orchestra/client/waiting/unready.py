@@ -54,7 +54,8 @@ def unready_reason(pod: core.Pod, probe: str = "") -> str:
 
 def _unready(container: core.ContainerStatus, pod: str, probe: str) -> str:
     """Why a container is not ready; "" for a completed init container."""
-    state, last = container.state, container.lastState
+    state = container.state
+    last = container.lastState
     ended = state.terminated if state.HasField("terminated") else last.terminated
     if state.HasField("terminated") and not ended.exitCode:
         return "" if ended.reason == "Completed" else ended.reason
@@ -75,7 +76,8 @@ def _joined(*words: str) -> str:
 
 def outcome_of(job: batch.Job) -> str:
     """How a Job has ended, "" if it has not."""
-    end, label = jobs.end_of(job), f"job/{job.metadata.name}"
+    end = jobs.end_of(job)
+    label = f"job/{job.metadata.name}"
     if end is None:
         return ""
     if end.type == jobs.COMPLETE:
@@ -102,7 +104,8 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
 
     Errors are ignored, since the lines only explain another error.
     """
-    kind, metadata = kind_of(obj), obj.metadata
+    kind = kind_of(obj)
+    metadata = obj.metadata
     if kind not in (POD, JOB) and not keeps_pods(kind):
         return []
     try:

@@ -43,7 +43,8 @@ async def until(
 
 async def gone(client: "Client", obj: ApiObject) -> None:
     """Waits until the object with this uid is gone. A new one of the same name does not count."""
-    kind, uid = kind_of(obj), obj.metadata.uid
+    kind = kind_of(obj)
+    uid = obj.metadata.uid
     try:
         await until(
             client,

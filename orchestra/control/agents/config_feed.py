@@ -113,6 +113,7 @@ class ConfigFeed:
         """Queues the object that `get` returns, if one of the nodes is connected and the object exists."""
         sessions = [session for node in nodes if (session := self._sessions.get(node)) is not None]
         if sessions and (obj := get()) is not None:
-            key, entry = object_key(obj), order(obj, removed=removed)
+            key = object_key(obj)
+            entry = order(obj, removed=removed)
             for session in sessions:
                 session.outbox.push(key, entry)

@@ -66,7 +66,8 @@ class DrainNotifier:
 
     def pod_stopping(self, pod: ApiObject, *, until_deadline: bool, slice_due: bool) -> None:
         """Begins the drain of a pod that is being deleted. `Drains.pod_stopping` explains the flags."""
-        now_ns, delay_ns = self._clock.monotonic_ns(), self._delay_ms() * NS_PER_MS
+        now_ns = self._clock.monotonic_ns()
+        delay_ns = self._delay_ms() * NS_PER_MS
         self.notify(
             self.drains.pod_stopping(
                 pod.spec.nodeName,

@@ -94,7 +94,8 @@ class Drains:
         Service's connections from now on, and that are to wait for their replacements.
         """
         self.version += 1
-        before, after = ready_uids(old), ready_uids(new)
+        before = ready_uids(old)
+        after = ready_uids(new)
         stood_in = self._stand_ins.pop(service, frozenset())
         if stand_ins:
             self._stand_ins[service] = stand_ins
@@ -217,7 +218,8 @@ class Drains:
 
     def _release_if_all_advanced(self) -> list[tuple[str, str]]:
         lowest = min(self._agents_at, default=self.version)
-        self._applied_by_all, due = lowest, []
+        self._applied_by_all = lowest
+        due = []
         while self._behind and self._behind[0][0] <= lowest:
             due.append(heapq.heappop(self._behind)[1])
         return self._release(due)
@@ -228,7 +230,8 @@ class Drains:
         for uid in uids:
             if uid not in self._waiting or uid in self._listed:
                 continue
-            drain, unlisted_at = self._drains[uid], self._unlisted_at.get(uid)
+            drain = self._drains[uid]
+            unlisted_at = self._unlisted_at.get(uid)
             if drain.until_deadline or drain.slice_due:
                 continue
             if unlisted_at is None or not self._applied or self._applied_by_all >= unlisted_at:

@@ -122,7 +122,8 @@ class Feed:
         snapshot = self.network.snapshot(node) | self._volumes.snapshot(node) | self._configs.snapshot(node)
         if keeps_pods:
             return snapshot
-        pods, session = self.pods.by_index(BY_NODE, node), self._sessions.get(node)
+        pods = self.pods.by_index(BY_NODE, node)
+        session = self._sessions.get(node)
         if session is not None and self._rounds.table.unsealed:
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for pod in map(for_agent, filter(None, map(self.policies.released, pods))):
@@ -197,7 +198,8 @@ class Feed:
         # A pod has variables for the Services of its namespace, and for that of the masters.
         service = new or old
         assert service is not None
-        namespace, name = service.metadata.namespace, service.metadata.name
+        namespace = service.metadata.namespace
+        name = service.metadata.name
         self._share(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
 
     def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -249,7 +251,8 @@ def _concerns_agent(old: ApiObject, new: ApiObject) -> bool:
 
     When the master marks a pod's status as doubtful, the agent has to report it again.
     """
-    before, after = old.metadata, new.metadata
+    before = old.metadata
+    after = new.metadata
     return bool(
         before.uid != after.uid
         or before.deletionTimestamp != after.deletionTimestamp

@@ -66,14 +66,16 @@ def brought_back(
     is_deleted = held.metadata.HasField("deletionTimestamp") or volumes.is_to_erase(held)
     if is_deleted or not report.has_data or volumes.node_of(held) != node or not _predates(held, restored_ns):
         return None
-    volume, spec = storage.PersistentVolume(), held.spec
+    volume = storage.PersistentVolume()
+    spec = held.spec
     volume.metadata.name = held.metadata.name
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
     volume.spec.persistentVolumeSource.local.path = spec.persistentVolumeSource.local.path
     volume.spec.accessModes.extend(spec.accessModes)
     volume.spec.storageClassName = spec.storageClassName
     volume.spec.persistentVolumeReclaimPolicy = spec.persistentVolumeReclaimPolicy
-    volume.spec.claimRef.namespace, volume.spec.claimRef.name = spec.claimRef.namespace, spec.claimRef.name
+    volume.spec.claimRef.namespace = spec.claimRef.namespace
+    volume.spec.claimRef.name = spec.claimRef.name
     _take_account(volume, held)
     read_copies(volume)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
@@ -94,8 +96,10 @@ def believe(
 
     Returns whether it has changed the volume. Raises: BadRequest for a damaged record.
     """
-    held, before = report.held, volumes.node_of(volume)
-    after, is_same = volumes.node_of(held), held.metadata.uid == volume.metadata.uid
+    held = report.held
+    before = volumes.node_of(volume)
+    after = volumes.node_of(held)
+    is_same = held.metadata.uid == volume.metadata.uid
     if not before or not after:
         return False
     # A claim that had no volume in the backup may have got a second, empty one of the same name.
@@ -111,7 +115,8 @@ def believe(
         return False
     if node != before and not (restored_ns and (is_same or is_twin)):
         return False
-    old, old_version = read_copies(volume), version_of(volume)
+    old = read_copies(volume)
+    old_version = version_of(volume)
     if node != before and restored_ns and now_ns > restored_ns + TAKEOVER_NS:
         advance(volume, beyond=version_of(held))
         if report.has_data:

@@ -195,7 +195,8 @@ class AgentHub:
 
     def is_back_soon(self, node: str) -> bool:
         """Whether a node's agent has lost its session moments ago, and is expected to open another."""
-        state, now_ns = self.liveness.state(node), self._objects.clock.monotonic_ns()
+        state = self.liveness.state(node)
+        now_ns = self._objects.clock.monotonic_ns()
         if state is None or state.connected:
             return state is not None or self.is_on_its_way(node)
         return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
@@ -247,7 +248,8 @@ class AgentHub:
         self, first: agent.AgentMessage, received_ns: int, has_certificate: bool
     ) -> tuple[AgentSession, agent.Register] | agent.MasterMessage:
         """Gives an agent its node's name when its turn has come. Returns its session, or a refusal."""
-        clock, register = NodeClock(), first.register
+        clock = NodeClock()
+        register = first.register
         await give_way()
         clock.translate_received(first, received_ns)
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
@@ -283,7 +285,8 @@ class AgentHub:
     def _new_session(
         self, register: agent.Register, clock: NodeClock, seat: Seat, has_certificate: bool
     ) -> AgentSession:
-        node, objects = register.name, self._objects
+        node = register.name
+        objects = self._objects
         return AgentSession(
             register,
             clock,

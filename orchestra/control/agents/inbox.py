@@ -72,7 +72,8 @@ class Inbox:
             session.outbox.close(None)
 
     def _received(self, session: AgentSession, message: agent.AgentMessage) -> None:
-        node, kind = session.node, message.WhichOneof("message")
+        node = session.node
+        kind = message.WhichOneof("message")
         session.clock.translate_received(message, self.clock.wall_ns())
         if kind == "heartbeat":
             self._heartbeat(session, message.heartbeat)

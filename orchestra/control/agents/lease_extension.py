@@ -76,6 +76,7 @@ class LeaseExtension:
             log.info("cannot store the extension of leases", why=error)
             return
         if commit.succeeded:
-            self._stored_ms, self._revision = extension_ms, commit.revision
+            self._stored_ms = extension_ms
+            self._revision = commit.revision
         else:
             self._take(commit.seen[0])

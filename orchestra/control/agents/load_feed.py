@@ -58,7 +58,8 @@ class LoadFeed:
         self._recounts.take(node, report)
 
     def _changed(self, node: str) -> None:
-        session, task = self._sessions.get(node), self._tasks.get(node)
+        session = self._sessions.get(node)
+        task = self._tasks.get(node)
         if session is not None and (task is None or task.done()):
             work = self._send(session) if session.follows_loads else self._poll(session)
             self._tasks[node] = asyncio.get_running_loop().create_task(work, name=f"loads/{node}")
@@ -75,7 +76,8 @@ class LoadFeed:
             self._pace = asyncio.get_running_loop().create_task(self._ask_steadily(), name="loads")
 
     async def _ask_steadily(self) -> None:
-        loop, query = asyncio.get_running_loop(), agent.MasterMessage(load_query=agent.LoadQuery())
+        loop = asyncio.get_running_loop()
+        query = agent.MasterMessage(load_query=agent.LoadQuery())
         began = loop.time()
         while self._following:
             await asyncio.sleep(began + POLL_SECONDS - loop.time())

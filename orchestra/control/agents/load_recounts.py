@@ -94,7 +94,8 @@ class Recounts:
             del self._tasks[key]
 
     async def _recount(self, pods: dict[str, list[str]], wish: _Wish) -> None:
-        id_, recount = next(self._ids), _Recount(set())
+        id_ = next(self._ids)
+        recount = _Recount(set())
         asked = {node: each for node in pods if (each := self._sessions.get(node)) and each.follows_loads}
         for node, session in asked.items():
             window_ms = wish.window_ms - (0 if node in wish.risen else SAMPLE_MS)

@@ -80,7 +80,8 @@ class NetworkFeed:
 
     def explain_wait(self, name: str, why: str) -> None:
         """Tells a node's agent why the node has no ranges."""
-        node, session = self._nodes.get("", name), self._sessions.get(name)
+        node = self._nodes.get("", name)
+        session = self._sessions.get(name)
         if (
             node is not None
             and session is not None

@@ -92,7 +92,8 @@ def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None
 @lru_cache(maxsize=1024)
 def _has_times(type_: Descriptor) -> bool:
     """Whether a message of the type can hold a Time at any depth."""
-    seen, pending = {type_.full_name}, [type_]
+    seen = {type_.full_name}
+    pending = [type_]
     while pending:
         current = pending.pop()
         if current is meta.Time.DESCRIPTOR:

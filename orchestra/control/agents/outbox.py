@@ -177,7 +177,8 @@ class Outbox:
     def close(self, reason: ApiError | None) -> None:
         """Ends the call, with an error if a reason is given. Only the first call counts."""
         if not self._closed:
-            self._closed, self._reason = True, reason
+            self._closed = True
+            self._reason = reason
             self._rounds.leave(self._wake)
             _release(waiter for _, waiter in self._waiters)
             _release(waiter for _, _, waiters in self._unacknowledged for waiter in waiters)
@@ -221,20 +222,27 @@ class Outbox:
         """Returns all that the agent lacks, as encoded MasterMessages."""
         before = self._mark
         chunks, is_resumed = self._take_chunks()
-        mark, knows_packs = self._rounds.table.mark, self._bookmark is not None
+        mark = self._rounds.table.mark
+        knows_packs = self._bookmark is not None
         previews = self._take_previews()
         waiters = [waiter for number, waiter in self._waiters if number <= mark.number]
         if self._closed or not (chunks or previews or waiters or self._orders or self._ahead):
             return ()
-        entries, own = [*self._ahead.values()], [*previews, *self._orders.values()]
-        self._ahead, self._orders, self._has_asked = {}, {}, False
-        each, last, others = b"", _SYNCED if before is None else b"", b""
+        entries = [*self._ahead.values()]
+        own = [*previews, *self._orders.values()]
+        self._ahead = {}
+        self._orders = {}
+        self._has_asked = False
+        each = b""
+        last = _SYNCED if before is None else b""
+        others = b""
         if knows_packs:
             delay_ms = self._rounds.delay_ms()
             each = (_RESUMED if is_resumed else b"") + (_DRAIN_DELAY + varint(delay_ms) if delay_ms else b"")
             if chunks or previews:
                 bookmark = self._rounds.table.bookmark(has_previews=bool(self._previewed))
-                last, others = last + _BOOKMARK + varint(len(bookmark)) + bookmark, _BOOKMARK + varint(0)
+                last = last + _BOOKMARK + varint(len(bookmark)) + bookmark
+                others = _BOOKMARK + varint(0)
         # The batch is settled, so that nothing that changes while this waits can get into it.
         for chunk in chunks:
             entries += await chunk.packed() if knows_packs else chunk.plain
@@ -253,7 +261,8 @@ class Outbox:
     def _take_chunks(self) -> tuple[list[Chunk], bool]:
         """Moves the agent's position to the table's mark. Returns the way there, and whether it resumes."""
         self._rounds.refresh()
-        table, before = self._rounds.table, self._mark
+        table = self._rounds.table
+        before = self._mark
         if before is table.mark:
             return [], False
         self._mark = table.mark

@@ -43,10 +43,13 @@ class PolicyFeed:
     """
 
     def __init__(self, informers: Informers, sessions: Sessions, release: Callable[[core.Pod], None]) -> None:
-        self._policies, self._pods = informers.of(NETWORK_POLICY), informers.of(POD)
-        self._namespaces, self._nodes = informers.of(NAMESPACE), informers.of(NODE)
+        self._policies = informers.of(NETWORK_POLICY)
+        self._pods = informers.of(POD)
+        self._namespaces = informers.of(NAMESPACE)
+        self._nodes = informers.of(NODE)
         self._endpoints = informers.of(ENDPOINTS)
-        self._sessions, self._release = sessions, release
+        self._sessions = sessions
+        self._release = release
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # It exists while the cluster has policies.
         self._needs: Needs | None = None
@@ -164,7 +167,8 @@ class PolicyFeed:
         self._changed_nodes = dict.fromkeys(each.metadata.name for each in self._nodes.list())
 
     def _sweep_now(self) -> None:
-        self._sweep, self._is_sweep_due = None, True
+        self._sweep = None
+        self._is_sweep_due = True
         self._wake()
 
     def _wake(self) -> None:
@@ -173,7 +177,8 @@ class PolicyFeed:
 
     async def _work(self) -> None:
         while self._has_changes() or self._waiting or self._is_sweep_due:
-            waiting, pods = len(self._waiting), self._changed_pods
+            waiting = len(self._waiting)
+            pods = self._changed_pods
             try:
                 await self._round()
             except Exception as error:  # noqa: BLE001 - held pods must not wait on a task that has died

@@ -87,10 +87,8 @@ def node_of(register: agent.Register) -> core.Node:
 
 def _note_resources(node: ApiObject, register: agent.Register) -> bool:
     """Records which extended resources the agent declares. Returns whether that has changed."""
-    declared, annotations = (
-        ",".join(sorted(filter(is_extended, register.capacity))),
-        node.metadata.annotations,
-    )
+    declared = ",".join(sorted(filter(is_extended, register.capacity)))
+    annotations = node.metadata.annotations
     before = annotations.pop(ANNOTATION_RESOURCES, "")
     if declared:
         annotations[ANNOTATION_RESOURCES] = declared
@@ -106,7 +104,8 @@ def update_node(node: ApiObject, register: agent.Register) -> bool:
         wanted[LABEL_ARCH] = info.architecture
     if info.operatingSystem:
         wanted[LABEL_OS] = info.operatingSystem
-    labels, annotations = node.metadata.labels, node.metadata.annotations
+    labels = node.metadata.labels
+    annotations = node.metadata.annotations
     wanted_keys = ",".join(sorted(wanted))
     stale = set(filter(None, annotations.get(ANNOTATION_LABELS, "").split(","))) - set(wanted)
     changed = annotations.get(ANNOTATION_LABELS) != wanted_keys or any(
@@ -175,7 +174,8 @@ def update_conditions(node: ApiObject, reported: Iterable[core.NodeCondition]) -
         elif before.status != condition.status:
             before.CopyFrom(condition)
         elif (before.reason, before.message) != (condition.reason, condition.message):
-            before.reason, before.message = condition.reason, condition.message
+            before.reason = condition.reason
+            before.message = condition.message
         else:
             continue
         changed = True

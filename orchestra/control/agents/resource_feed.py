@@ -22,7 +22,8 @@ class ResourceFeed:
     def __init__(self, informers: Informers, sessions: Sessions, space: Space) -> None:
         self._sessions = sessions
         self.space = space
-        self._nodes, self._classes = informers.of(NODE), informers.of(STORAGE_CLASS)
+        self._nodes = informers.of(NODE)
+        self._classes = informers.of(STORAGE_CLASS)
         self._folders: list[str] = []
         self._unsubscribe: list[Callable[[], None]] = []
 

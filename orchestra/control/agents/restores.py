@@ -76,7 +76,8 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
         for ready in (
             each for each in pod.status.conditions if (each.type, each.status) == ("Ready", "True")
         ):
-            ready.status, ready.reason = "False", NODE_NOT_READY
+            ready.status = "False"
+            ready.reason = NODE_NOT_READY
             ready.message = (
                 "the store was restored from a backup, and the node has not reported the pod since"
             )

@@ -36,7 +36,8 @@ class Rounds:
 
     def __init__(self, store: Store, informers: Informers, version: Callable[[], int]) -> None:
         self.table = SharedTable()
-        self._store, self._version = store, version
+        self._store = store
+        self._version = version
         self._nodes = informers.of(NODE)
         # The informers whose objects have revisions in the table.
         self._sources = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
@@ -46,7 +47,8 @@ class Rounds:
         self._is_pacing = False
         self.is_burst: Callable[[], bool] = bool
         # The last mark that all agents were offered, and the number of the last one that is waited for.
-        self._offered, self._awaited = self.table.mark, 0
+        self._offered = self.table.mark
+        self._awaited = 0
 
     @property
     def is_large(self) -> bool:
@@ -93,7 +95,8 @@ class Rounds:
         self._readers.pop(wake, None)
         if not self._readers and self._task is not None:
             self._task.cancel()
-            self._task, self._is_pacing = None, False
+            self._task = None
+            self._is_pacing = False
 
     def wake(self, wake: asyncio.Event) -> None:
         """Sets an outbox's event. In a large cluster it queues for that, so that no turn has many writes."""
@@ -135,16 +138,19 @@ class Rounds:
         loop = asyncio.get_running_loop()
         while True:
             self.refresh()
-            readers, self._is_pacing = list(self._readers), self.is_large
+            readers = list(self._readers)
+            self._is_pacing = self.is_large
             mark = self.table.mark
             for first in range(0, len(readers), AT_ONCE):
-                batch, began = readers[first : first + AT_ONCE], loop.time()
+                batch = readers[first : first + AT_ONCE]
+                began = loop.time()
                 for wake in batch:
                     self.wake(wake)
                 if self._is_pacing:
                     # The outboxes write in the next turns, and that time counts.
                     await asyncio.sleep(began + len(batch) * self._agent_seconds() - loop.time())
-            self._is_pacing, self._offered = False, mark
+            self._is_pacing = False
+            self._offered = mark
             if not self.table.unsealed:
                 self._task = None
                 return

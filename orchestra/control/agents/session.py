@@ -53,11 +53,13 @@ class AgentSession:
         self.tasks = tasks
         self.outbox = outbox
         self.pod_reports = pod_reports
-        self._new_node_status, self._new_volume_reports = new_node_status, new_volume_reports
+        self._new_node_status = new_node_status
+        self._new_volume_reports = new_volume_reports
         self._node_status: NodeStatusWriter | None = None
         self._volume_reports: VolumeReportWriter | None = None
         # The name of the task that writes pod reports while one runs, and how many there have been.
-        self._statuses, self._starts = "", 0
+        self._statuses = ""
+        self._starts = 0
         self._context = contextvars.copy_context()
         # The master that relays this session, "" if the agent has dialled this one.
         self.relay = ""

@@ -76,6 +76,7 @@ class Sessions:
 
         Then two machines run under one name; otherwise the connected one may be dead.
         """
-        state, holder = self._liveness.state(register.name), self._sessions.get(register.name)
+        state = self._liveness.state(register.name)
+        holder = self._sessions.get(register.name)
         asked_ns = holder.rivals.get(register.instance) if holder is not None else None
         return state is not None and asked_ns is not None and state.connected and state.heard_ns > asked_ns

@@ -70,7 +70,10 @@ class Chunk:
         """Fills `_packs`, and yields between small steps."""
         position = work = 0
         while position < len(changes):
-            compressor, parts, size, checksum = zlib.compressobj(), [], 0, 0
+            compressor = zlib.compressobj()
+            parts = []
+            size = 0
+            checksum = 0
             while position < len(changes) and size < PACK_BYTES:
                 if work >= _STEP_BYTES:
                     work = 0
@@ -153,5 +156,6 @@ def _difference(before: bytes, after: bytes) -> tuple[list[int], bytes]:
         if fresh or offset != end or not steps:
             steps += fresh, offset - end, 0
         steps[-1] += len(field)
-        fresh, end = 0, offset + len(field)
+        fresh = 0
+        end = offset + len(field)
     return steps, b"".join(added)

@@ -108,7 +108,10 @@ class SharedTable:
             (self._removed if entry.is_removal else self._live)[key] = entry
         while len(self._removed) > REMOVALS_MAX:
             self._remembers_after = max(self._remembers_after, self._removed.popitem(last=False)[1].revision)
-        self._changed, self._previews, self._catch_ups, self.unsealed = {}, {}, {}, 0
+        self._changed = {}
+        self._previews = {}
+        self._catch_ups = {}
+        self.unsealed = 0
         self.mark = Mark(self.mark.number + 1, max(revision, self.mark.revision), self._digest, version)
         self._recent.append(Chunk(self.mark, changes))
         if self._whole is not None and self._following(self._whole.mark) is None:
@@ -121,8 +124,10 @@ class SharedTable:
 
     def start(self, bookmark: bytes) -> Start:
         """Returns what brings the agent of a new session to `mark`. It may bring any bytes as a bookmark."""
-        cluster, rest = bookmark[:_DIGEST_BYTES], bookmark[_DIGEST_BYTES:]
-        revision, digest = int.from_bytes(rest[:_REVISION_BYTES]), rest[_REVISION_BYTES:]
+        cluster = bookmark[:_DIGEST_BYTES]
+        rest = bookmark[_DIGEST_BYTES:]
+        revision = int.from_bytes(rest[:_REVISION_BYTES])
+        digest = rest[_REVISION_BYTES:]
         if digest == self.mark.digest.to_bytes(_DIGEST_BYTES):
             return Start([self._newer_than(ALWAYS - 1)], True)
         is_comparable = self.cluster and cluster == _hash(self.cluster.encode())

@@ -11,7 +11,8 @@ class TagFeed:
     """Follows the tags in the store, and sends each change to all agents."""
 
     def __init__(self, store: Store, rounds: Rounds) -> None:
-        self._store, self._rounds = store, rounds
+        self._store = store
+        self._rounds = rounds
 
     async def run(self) -> None:
         """Follows the store until it is cancelled."""

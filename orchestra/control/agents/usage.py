@@ -38,7 +38,8 @@ class UsageQueries:
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, sockets_of=sorted(uids)))
 
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:
-        node, key = session.node, measure.SerializeToString()
+        node = session.node
+        key = measure.SerializeToString()
         queries = self._queries.setdefault(node, {})
         if key not in queries:
             measure.id = secrets.token_hex(8)

@@ -124,7 +124,8 @@ class VolumeReportWriter:
             self._wake.set()
 
     async def _write(self, report: agent.VolumeReport) -> None:
-        objects, name = self._objects, report.name
+        objects = self._objects
+        name = report.name
         if not report.HasField("held"):
             change = partial(apply_report, self._node, report)
             await objects.mutate(PERSISTENT_VOLUME, "", name, change, uid=report.uid)

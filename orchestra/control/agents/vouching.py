@@ -130,7 +130,8 @@ class Vouching:
         Returns when the next agent has connected, or after `seconds`. Cancelled when the spawner is gone, and
         its pods with it.
         """
-        node, instance = request.node, request.instance
+        node = request.node
+        instance = request.instance
         call = self._calls[node] = _Call(instance, seconds)
         changed = asyncio.Event()
         unsubscribe = self._liveness.subscribe(lambda name: changed.set() if name == node else None)
@@ -197,7 +198,8 @@ class Vouching:
             self.settle(node)
 
     def _lost(self, node: str) -> None:
-        broken, loop = self._broken.pop(node), asyncio.get_running_loop()
+        broken = self._broken.pop(node)
+        loop = asyncio.get_running_loop()
         if (until := min(self._returned_at + LULL_SECONDS, broken.expected_until)) > loop.time():
             self._broken[node] = replace(broken, timer=loop.call_at(until, self._lost, node))
         elif broken.spawner:

@@ -40,7 +40,8 @@ class Welcomes:
         nodes = self._nodes()
         pace = pace_of(nodes, self._pace, self._large_nodes)
         if pace is not self._pace:
-            self._pace, self._liveness.slack_ns = pace, pace.slack_ms * NS_PER_MS
+            self._pace = pace
+            self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
             log.info(
                 "the cluster's size sets the pace of agents", nodes=nodes, heartbeat_ms=pace.heartbeat_ms,
                 ping_ms=pace.keepalive.interval_ms, followers_hold=pace.is_large,
@@ -59,13 +60,16 @@ class Welcomes:
         """The Welcome that accepts an agent."""
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
-        welcome.master, welcome.lease_ms, welcome.attends = self._master, self._lease_ms, True
+        welcome.master = self._master
+        welcome.lease_ms = self._lease_ms
+        welcome.attends = True
         welcome.takes_receipt = takes_receipt
         return message
 
     def renew(self, session: AgentSession) -> None:
         """Tells an agent what has changed. One that has joined a lone master would know no other."""
-        masters, pace = tuple(self._masters()), self._pace_for(session)
+        masters = tuple(self._masters())
+        pace = self._pace_for(session)
         if masters != session.masters or pace is not session.pace:
             session.outbox.send(self._welcome(session, masters, pace))
 
@@ -77,6 +81,7 @@ class Welcomes:
     def _welcome(session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
         if session.origin is not None:
             session.origin.keepalive = pace.keepalive if pace.is_large else None
-        session.masters, session.pace = masters, pace
+        session.masters = masters
+        session.pace = pace
         welcome = agent.Welcome(masters=masters, heartbeat_interval_ms=pace.heartbeat_ms, pace=pace.message())
         return agent.MasterMessage(welcome=welcome)

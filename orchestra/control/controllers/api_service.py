@@ -16,7 +16,8 @@ from orchestra.pb import core, meta
 ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]
 
 _LABELS = {"component": "apiserver", "provider": "kubernetes"}
-_PORT_NAME, _PORT = "https", 443
+_PORT_NAME = "https"
+_PORT = 443
 # The controller polls, because no object changes when a master comes or goes.
 _AGAIN = Outcome(NS_PER_SECOND)
 
@@ -59,7 +60,9 @@ class ApiServiceReconciler:
         services, endpoints, cidrs, namespaces = self.informers
         masters = await self._masters()
         await self._writes.seen(key, services, endpoints)
-        default, service, found = cidrs.get("", KUBERNETES), services.get(*key), endpoints.get(*key)
+        default = cidrs.get("", KUBERNETES)
+        service = services.get(*key)
+        found = endpoints.get(*key)
         if default is None or namespaces.get("", key[0]) is None or not masters:
             return _AGAIN
         address = str(ranges_of(default).api_address)

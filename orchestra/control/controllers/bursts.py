@@ -32,7 +32,8 @@ class PodBursts:
     """Counts the recent changes of all pods. is_busy: whether controllers wait for their turn to work."""
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = bool) -> None:
-        self._clock, self._is_busy = clock, is_busy
+        self._clock = clock
+        self._is_busy = is_busy
         # A change of a pod raises this count while the controllers are busy, and lowers it otherwise.
         self._strain = 0
         self._strained_until_ns = clock.monotonic_ns()

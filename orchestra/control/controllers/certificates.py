@@ -73,7 +73,8 @@ class SigningReconciler:
     async def reconcile(self, key: str) -> Outcome:
         """Signs an approved request, and deletes an old one."""
         await self._writes.seen(key, self._requests)
-        request, now_ns = self._requests.get("", key), self._clock.wall_ns()
+        request = self._requests.get("", key)
+        now_ns = self._clock.wall_ns()
         if request is None or request.metadata.HasField("deletionTimestamp"):
             return DONE
         times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
@@ -137,7 +138,8 @@ class RootCaReconciler:
 
     async def reconcile(self, key: str) -> Outcome:
         """Creates the namespace's ConfigMap, or restores its data if that differs."""
-        namespace, pem = self._namespaces.get("", key), self._authority.certificates()
+        namespace = self._namespaces.get("", key)
+        pem = self._authority.certificates()
         if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
             return DONE
         await self._keep(key, ROOT_CA, {"ca.crt": pem.decode()})

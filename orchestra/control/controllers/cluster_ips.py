@@ -43,7 +43,8 @@ class ClusterIpsReconciler:
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: ApiObject, new: ApiObject) -> None:
-        if (key := holder_of(old if new is None else new)) is not None and all(key):
+        key = holder_of(old if new is None else new)
+        if key is not None and all(key):
             self.queue.add(key)
 
     def _ranges_changed(self, old: ApiObject, new: ApiObject) -> None:
@@ -52,7 +53,8 @@ class ClusterIpsReconciler:
 
     async def reconcile(self, key: Key) -> Outcome:
         """Gives the Service the addresses that it lacks, and frees those that it does not use."""
-        service, records = self._services.get(*key), self._records.by_index(_BY_HOLDER, "/".join(key))
+        service = self._services.get(*key)
+        records = self._records.by_index(_BY_HOLDER, "/".join(key))
         before = addresses_of(service)
         agree = set(before) == {record.metadata.name for record in records}
         if (agree and (service is None or is_complete(service))) or self._cidrs.get("", KUBERNETES) is None:

@@ -23,7 +23,8 @@ class CronJobsReconciler:
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("cronjob-controller")
-        self._crons, self._jobs = context.informers.of(CRON_JOB), context.informers.of(JOB)
+        self._crons = context.informers.of(CRON_JOB)
+        self._jobs = context.informers.of(JOB)
         self.informers = (self._crons, self._jobs)
         # The last notice of each CronJob, kept so that the same notice is recorded as an event only once.
         self._notices: dict[Key, cron_jobs.Notice] = {}
@@ -82,7 +83,8 @@ class CronJobsReconciler:
             self._unexpected[key_of(cron)] = {job.metadata.uid for job in found}
 
     async def _delete(self, cron: batch.CronJob, job: batch.Job) -> None:
-        key, name = key_of(cron), job.metadata.name
+        key = key_of(cron)
+        name = job.metadata.name
         try:
             deleted = await unless_gone(self._writes.delete(key, job))
         except ApiError as error:
@@ -102,7 +104,8 @@ class CronJobsReconciler:
             await unless_gone(self._writes.mutate(key, cron, forget, subresource="status"))
 
     async def _create(self, cron: batch.CronJob, job: batch.Job) -> None:
-        key, time = key_of(cron), cron_jobs.scheduled_at(job)
+        key = key_of(cron)
+        time = cron_jobs.scheduled_at(job)
         try:
             job = await self._writes.create(key, job)
         except ApiError as error:

@@ -46,7 +46,8 @@ class DaemonSetReconciler:
         self._dependents = Dependents(context, DAEMON_SET, POD, self.queue, self._writes, pod_matters)
         self._history = History(context, DAEMON_SET, self.queue, self._writes)
         self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
-        self._owners, self._pods = self._dependents.owners, self._dependents.cache
+        self._owners = self._dependents.owners
+        self._pods = self._dependents.cache
         self._nodes = context.informers.of(NODE)
         self._rollouts: dict[Key, DaemonRollout] = {}
         # The keys of DaemonSets' pods, by the uid of the DaemonSet and by node.
@@ -92,11 +93,14 @@ class DaemonSetReconciler:
 
     def _ended(self, rollout: DaemonRollout, pod: core.Pod) -> None:
         """Counts an early end or a failure for the node's back-off, unless the pod was to leave anyway."""
-        daemon, node = rollout.daemon, self._nodes.get("", node_of(pod))
+        daemon = rollout.daemon
+        node = self._nodes.get("", node_of(pod))
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
             return
-        name, cause = node.metadata.name, backoff.cause_of(pod, node)
-        wall_ns, now_ns = self._clock.wall_ns(), self._clock.monotonic_ns()
+        name = node.metadata.name
+        cause = backoff.cause_of(pod, node)
+        wall_ns = self._clock.wall_ns()
+        now_ns = self._clock.monotonic_ns()
         is_early = backoff.ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
             # The creation time has only whole seconds, which is too coarse for the first waits.
@@ -132,7 +136,8 @@ class DaemonSetReconciler:
 
     def _rollout(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
         """Returns the rollout of the DaemonSet's present spec. A new rollout plans every node again."""
-        key, metadata = key_of(owner), owner.metadata
+        key = key_of(owner)
+        metadata = owner.metadata
         known = self._rollouts.get(key)
         if known is not None and known.daemon.revision == revision:
             before = known.daemon.owner.metadata

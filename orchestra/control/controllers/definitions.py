@@ -185,7 +185,8 @@ class CleanupReconciler:
             set_condition(live, condition, self._clock.wall_ns())
             return bool(live.status != before)
 
-        name, uid = definition.metadata.name, definition.metadata.uid
+        name = definition.metadata.name
+        uid = definition.metadata.uid
         if change(copy_of(definition)):
             await unless_gone(
                 self._objects.mutate(

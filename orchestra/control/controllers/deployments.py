@@ -32,7 +32,8 @@ class DeploymentReconciler:
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
-        self._deployments, self._sets = self._dependents.owners, self._dependents.cache
+        self._deployments = self._dependents.owners
+        self._sets = self._dependents.cache
         self._pods = context.informers.of(POD)
         self._pods.subscribe(self._pod_changed)
         self.informers = (self._deployments, self._sets, self._pods)
@@ -143,7 +144,8 @@ class DeploymentReconciler:
 
     async def _change(self, key: Key, change: Change) -> None:
         """Scales and annotates a set, if its size is still the one that the plan saw."""
-        before, after = change.original, change.changed
+        before = change.original
+        after = change.changed
 
         def apply(live: apps.ReplicaSet) -> bool:
             if live.spec.replicas != before.spec.replicas:

@@ -40,7 +40,8 @@ class DnsServiceReconciler:
         if default is None or namespaces.get("", key[0]) is None:
             return DONE
         if (service := services.get(*key)) is not None:
-            networks, held = service_networks(cidrs.list()), map(ip_address, addresses_of(service))
+            networks = service_networks(cidrs.list())
+            held = map(ip_address, addresses_of(service))
             if is_served_by_nodes(service) and not all(any(ip in each for each in networks) for ip in held):
                 # The range has changed, and no route leads to the old address any more.
                 await self._writes.delete(key, service)

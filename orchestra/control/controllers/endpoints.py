@@ -145,7 +145,8 @@ class EndpointsReconciler:
         self.queue.add(key)
 
     def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
-        key, selects = key_of(old if new is None else new), new is not None and keeps_slices(new)
+        key = key_of(old if new is None else new)
+        selects = new is not None and keeps_slices(new)
         self._selectors.set(key, selector_from_map(new.spec.selector) if selects else NOTHING)
         if self._balance is not None and not (selects and balances_zones(new)):
             self._balance.forget(key)
@@ -182,10 +183,8 @@ class EndpointsReconciler:
 
     def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
         name = (old if new is None else new).metadata.name
-        before, zone = (
-            self._zones.pop(name, ""),
-            "" if new is None else new.metadata.labels.get(ZONE_LABEL, ""),
-        )
+        before = self._zones.pop(name, "")
+        zone = "" if new is None else new.metadata.labels.get(ZONE_LABEL, "")
         if zone:
             self._zones[name] = zone
         if zone != before:
@@ -201,7 +200,8 @@ class EndpointsReconciler:
             return DONE
         if service.metadata.HasField("deletionTimestamp") or not keeps_slices(service):
             return DONE
-        progress, wakes = self._progress.setdefault(key, _Progress()), any(self._sleepers.behind(key))
+        progress = self._progress.setdefault(key, _Progress())
+        wakes = any(self._sleepers.behind(key))
         versions = _versions(service, slices)
         is_patch = progress.versions == versions
         if is_patch and not progress.changed:
@@ -214,7 +214,9 @@ class EndpointsReconciler:
             return DONE
         self._lane.leave(key)
         changed = progress.changed
-        progress.versions, progress.changed, progress.patience_ns = None, {}, _GATHER_NS
+        progress.versions = None
+        progress.changed = {}
+        progress.patience_ns = _GATHER_NS
         is_partial = is_patch and not wakes and not balances_zones(service)
         observed = self._observe(service, slices, changed if is_partial else None, wakes)
         plan = await in_slices(endpoints.planning(observed))

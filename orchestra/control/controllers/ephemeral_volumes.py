@@ -68,7 +68,8 @@ class EphemeralVolumesReconciler:
 
 
 def _claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
-    template, owner = volume.volumeSource.ephemeral.volumeClaimTemplate, controller_reference(pod)
+    template = volume.volumeSource.ephemeral.volumeClaimTemplate
+    owner = controller_reference(pod)
     # The claim outlasts its pod, so a deletion in the foreground must not wait for it.
     owner.ClearField("blockOwnerDeletion")
     metadata = meta.ObjectMeta(

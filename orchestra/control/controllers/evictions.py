@@ -39,8 +39,12 @@ class EvictionsReconciler:
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
         self.informers = (context.informers.of(NODE), context.informers.of(POD))
-        self._objects, self._clock, self._recorder = context.objects, context.clock, recorder
-        self._health, self._cut_off, self._plan = health, cut_off, plan
+        self._objects = context.objects
+        self._clock = context.clock
+        self._recorder = recorder
+        self._health = health
+        self._cut_off = cut_off
+        self._plan = plan
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
 
     def all_keys(self) -> list[str]:
@@ -93,7 +97,8 @@ class EvictionsReconciler:
 
     async def _evict(self, observed: NodeObserved, eviction: Eviction) -> bool:
         """Deletes a pod, and returns whether it was still there."""
-        pod, node = eviction.pod, observed.node.metadata.name
+        pod = eviction.pod
+        node = observed.node.metadata.name
         grace_s = 0 if eviction.force else eviction.grace_s
         await note_disruption(self._objects, pod, "DeletionByTaintManager", f"evicted from node {node}")
         if await unless_gone(self._writes.delete(node, pod, grace_seconds=grace_s)) is None:

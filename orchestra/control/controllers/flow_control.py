@@ -44,7 +44,8 @@ class FlowControlReconciler:
         return Outcome(cooldown_ns=cooldown_for(len(schemas) + len(levels)))
 
     async def _keep(self, cache: Informer, defaults: Mapping[str, ApiObject], name: str) -> None:
-        stored, default = cache.get("", name), defaults.get(name)
+        stored = cache.get("", name)
+        default = defaults.get(name)
         # The cache is behind. The change that it has missed queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound, PreconditionFailed):
             if stored is None:

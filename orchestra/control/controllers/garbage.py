@@ -47,7 +47,8 @@ class GarbageCollector:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._apis = apis
-        apis.on_change, apis.on_kind = self._changed, self._remote_kind_listed
+        apis.on_change = self._changed
+        apis.on_kind = self._remote_kind_listed
         apis.on_unseen = self._queue_waiting_owners
         # Empty while the first caches are subscribed to: all_keys() finds what they have.
         self._caches: Mapping[Kind, Informer] = {}
@@ -146,7 +147,8 @@ class GarbageCollector:
         ):
             # Whatever happens to an owner queues its dependents.
             return
-        if (references := metadata.ownerReferences[:]) and not isinstance(new, RemoteObject):
+        references = metadata.ownerReferences[:]
+        if references and not isinstance(new, RemoteObject):
             self._owned.setdefault(kind_of(new), set()).update(map(_group_and_kind, references))
         if self._is_suspect(new):
             self.queue.add(_key(new))

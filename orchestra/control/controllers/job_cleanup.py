@@ -33,7 +33,8 @@ class StrayPodsReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self._jobs, self._pods = context.informers.of(JOB), context.informers.of(POD)
+        self._jobs = context.informers.of(JOB)
+        self._pods = context.informers.of(POD)
         self.informers = (self._jobs, self._pods)
         self._pods.subscribe(self._pod_changed, parts=METADATA)
         self._jobs.subscribe(self._job_changed)
@@ -89,8 +90,10 @@ class ExpiredJobsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
-        self._objects, self._clock = context.objects, context.clock
-        self._jobs, self._crons = context.informers.of(JOB), context.informers.of(CRON_JOB)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._jobs = context.informers.of(JOB)
+        self._crons = context.informers.of(CRON_JOB)
         self.informers = (self._jobs, self._crons)
         self._jobs.subscribe(self._job_changed)
 
@@ -104,7 +107,8 @@ class ExpiredJobsReconciler:
 
     async def reconcile(self, key: Key) -> Outcome:
         """Deletes one Job if its time has come."""
-        job, now_ns = self._jobs.get(*key), self._clock.wall_ns()
+        job = self._jobs.get(*key)
+        now_ns = self._clock.wall_ns()
         expiry = _expiry(job)
         if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
             return until_date(expiry, now_ns)

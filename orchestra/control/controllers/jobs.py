@@ -65,12 +65,14 @@ class JobsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
-        self._clock, self._rng = context.clock, context.objects.rng
+        self._clock = context.clock
+        self._rng = context.objects.rng
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(
             context, JOB, POD, self.queue, self._writes, _matters, adopts=jobs.is_open
         )
-        self._jobs, self._pods = self._dependents.owners, self._dependents.cache
+        self._jobs = self._dependents.owners
+        self._pods = self._dependents.cache
         self._pods.add_index(_UNSETTLED, _unsettled)
         self._recorder = context.recorder("job-controller")
         self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
@@ -97,7 +99,8 @@ class JobsReconciler:
         pods = claim(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
         if await self._claim(job, pods):
             return Outcome(0)
-        memory, now_ns = self._memory(job), self._clock.wall_ns()
+        memory = self._memory(job)
+        now_ns = self._clock.wall_ns()
         step = plan(job, pods.owned, memory.streak, now_ns // NS_PER_SECOND)
         memory.streak = step.streak
         self._name(key[0], step.create, memory)
@@ -116,7 +119,8 @@ class JobsReconciler:
 
     def _memory(self, job: batch.Job) -> _Memory:
         """Returns the memory of a Job. A new leader rebuilds the back-off from the pods that still exist."""
-        key, uid = key_of(job), job.metadata.uid
+        key = key_of(job)
+        uid = job.metadata.uid
         if key not in self._memories or self._memories[key].uid != uid:
             endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND

@@ -24,7 +24,8 @@ from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, Api
 from orchestra.objects.network.ranges import FORMER_POOL, KUBERNETES, Address, Span, parse_pool, ranges_of
 from orchestra.pb import core
 
-_BY_ADDRESS, _BY_WISH = "outer address", "wished address"
+_BY_ADDRESS = "outer address"
+_BY_WISH = "wished address"
 # The key under which the former pool is forgotten. No Service has it, because it has no namespace.
 _POOL_KEY = ("", KUBERNETES)
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
@@ -103,7 +104,8 @@ class LoadBalancersReconciler:
         A Service that has the address already loses it only to another Service that has it in its status too.
         Of those two, the one that was written later gives way.
         """
-        text, has_it = str(address), address in ingress_of(service)
+        text = str(address)
+        has_it = address in ingress_of(service)
         for other in self._services.by_index(_BY_ADDRESS, text):
             is_earlier = int(other.metadata.resourceVersion) < int(service.metadata.resourceVersion)
             if other is not service and (not has_it or (is_earlier and address in ingress_of(other))):

@@ -68,7 +68,8 @@ class MirroringReconciler:
         await self._writes.seen(key, self._endpoints, self._slices)
         has_waited = key in self._waited
         self._waited.discard(key)
-        service, found = self._services.get(*key), self._endpoints.get(*key)
+        service = self._services.get(*key)
+        found = self._endpoints.get(*key)
         slices = self._slices.by_index(BY_SERVICE, "/".join(key))
         await self._mirror(key, service, found, list(filter(_is_mirror, slices)))
         if service is None:

@@ -112,13 +112,15 @@ class NamespacesReconciler:
         """Says in the namespace's status what its deletion waits for."""
 
         def change(live: core.Namespace) -> None:
-            now_ns, failures = self._objects.clock.wall_ns(), (elsewhere.undiscovered, elsewhere.undeleted)
+            now_ns = self._objects.clock.wall_ns()
+            failures = (elsewhere.undiscovered, elsewhere.undeleted)
             wanted = namespaces.conditions(
                 live, dict((*left.items(), *elsewhere.left.items())), now_ns, *failures
             )
             live.status.CopyFrom(core.NamespaceStatus(phase=live.status.phase, conditions=wanted))
 
-        name, uid = namespace.metadata.name, namespace.metadata.uid
+        name = namespace.metadata.name
+        uid = namespace.metadata.uid
         await unless_gone(self._objects.mutate(NAMESPACE, "", name, change, subresource="status", uid=uid))
 
     async def _finalize(self, namespace: core.Namespace) -> None:
@@ -128,5 +130,6 @@ class NamespacesReconciler:
             live.spec.finalizers.extend(kept)
             return True
 
-        name, uid = namespace.metadata.name, namespace.metadata.uid
+        name = namespace.metadata.name
+        uid = namespace.metadata.uid
         await unless_gone(self._objects.mutate(NAMESPACE, "", name, change, subresource="finalize", uid=uid))

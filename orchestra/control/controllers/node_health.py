@@ -94,7 +94,8 @@ class NodeHealth:
         for name in self._lost.due(now_ns):
             if self._nodes.get("", name) is not None:
                 self._track(name, now_ns)
-        total, lost = len(self._nodes), len(self._lost)
+        total = len(self._nodes)
+        lost = len(self._lost)
         before, self.disruption = self.disruption, disruption_of(total, lost)
         if before is Disruption.NONE or (before, self.disruption) == (Disruption.FULL, Disruption.PARTIAL):
             self._disrupted_since_ns = now_ns

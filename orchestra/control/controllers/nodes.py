@@ -135,7 +135,8 @@ class NodesReconciler:
         if node is None:
             return None
         state, at_ns = self._health.agent_state(key, now_ns)
-        lost, not_before_ns = self._health.lost_count, self._health.evict_not_before_ns(key)
+        lost = self._health.lost_count
+        not_before_ns = self._health.evict_not_before_ns(key)
         if state is not AgentState.LOST or self._health.disruption is Disruption.FULL:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:

@@ -109,7 +109,8 @@ class PodLoads:
 
     def take(self, node: str, report: agent.LoadReport) -> None:
         """Keeps what an agent reports about the followed pods of its own node, and ignores the rest."""
-        at_ns, expires_ns = self._clock.wall_ns(), self._clock.monotonic_ns() + EXPIRY_NS
+        at_ns = self._clock.wall_ns()
+        expires_ns = self._clock.monotonic_ns() + EXPIRY_NS
         risen = set(report.risen)
         news: dict[Hashable, None] = {}
         for pod in report.pods:

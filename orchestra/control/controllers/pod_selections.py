@@ -100,8 +100,10 @@ class PodSelections:
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         pod = old if new is None else new
         assert pod is not None
-        metadata, labels = pod.metadata, labels_of(pod)
-        namespace, name = metadata.namespace, metadata.name
+        metadata = pod.metadata
+        labels = labels_of(pod)
+        namespace = metadata.namespace
+        name = metadata.name
         group = self._groups.get((namespace, labels)) or self._new_group(namespace, labels)
         before = group.selections
         if new is None:
@@ -141,7 +143,8 @@ class Selectors:
     """The selectors of one controller, by the keys of its objects. `handler` hears of their pods' changes."""
 
     def __init__(self, shared: PodSelections, handler: Handler) -> None:
-        self._shared, self._handler = shared, handler
+        self._shared = shared
+        self._handler = handler
         self._selections: dict[_Key, _Selection] = {}
 
     def set(self, key: _Key, selector: Selector) -> None:
@@ -159,7 +162,8 @@ class Selectors:
 
         The caller may wait between two pods. The handler hears of whatever changes meanwhile.
         """
-        selection, get = self._selections.get(key), self._shared.pods.get
+        selection = self._selections.get(key)
+        get = self._shared.pods.get
         names = [name for group in (selection.groups if selection else ()) for name in group.names]
         return (pod for name in names if (pod := get(key[0], name)) is not None)
 
@@ -169,7 +173,8 @@ class Selectors:
 
     def rivals(self, key: _Key, counts: Callable[[core.Pod], bool]) -> list[_Key]:
         """Returns the keys of the other objects that select one of an object's pods which `counts`."""
-        selection, get = self._selections.get(key), self._shared.pods.get
+        selection = self._selections.get(key)
+        get = self._shared.pods.get
         return [
             other.key
             for group in (selection.groups if selection else ())

@@ -78,7 +78,8 @@ class QuotasReconciler:
         found = self._quotas.list(namespace)
         if found and (old is None or new is None or quotas.may_differ(old, new)):
             for key in map(key_of, found):
-                if (count := self._counts.get(key, {}).get(kind_of(obj))) and name not in count.uncounted:
+                count = self._counts.get(key, {}).get(kind_of(obj))
+                if count and name not in count.uncounted:
                     count.changes[name] = count.changes.get(name, (old, new))[0], new
                 self.queue.add(key)
 
@@ -93,11 +94,14 @@ class QuotasReconciler:
             return DONE
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
-        counts, ends, size = self._counts.setdefault(key, {}), [], 0
+        counts = self._counts.setdefault(key, {})
+        ends = []
+        size = 0
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))
-            if (count := counts.get(kind)) is None or count.cache is not cache:
+            count = counts.get(kind)
+            if count is None or count.cache is not cache:
                 count = counts[kind] = _Count(
                     cache, quotas.Tally(quota, kind), dict.fromkeys(cache.names(key[0]))
                 )

@@ -63,7 +63,9 @@ class RebootsReconciler:
         self._order = order
         self._is_automatic = is_automatic
         of = context.informers.of
-        self._nodes, self._pods, self._daemon_sets = of(NODE), of(POD), of(DAEMON_SET)
+        self._nodes = of(NODE)
+        self._pods = of(POD)
+        self._daemon_sets = of(DAEMON_SET)
         self._volumes = of(PERSISTENT_VOLUME)
         self._owners = (of(REPLICA_SET), of(REPLICATION_CONTROLLER), of(STATEFUL_SET))
         for informer in (self._daemon_sets, *self._owners):
@@ -115,7 +117,8 @@ class RebootsReconciler:
         return None
 
     async def _take(self, step: Step) -> None:
-        reboot, before = step.reboot, reboot_of(step.node)
+        reboot = step.reboot
+        before = reboot_of(step.node)
         for pod in step.evict:
             if why := await self._evict(pod):
                 reboot = replace(reboot, message=f"pod {name_of(pod)} has to wait: {why}")

@@ -52,7 +52,8 @@ class ReplicasReconciler:
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(context, kind, POD, self.queue, self._writes, pod_matters)
-        self._owners, self._pods = self._dependents.owners, self._dependents.cache
+        self._owners = self._dependents.owners
+        self._pods = self._dependents.cache
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replicas.wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
@@ -72,7 +73,8 @@ class ReplicasReconciler:
             self._lane.leave(key)
             return DONE
         state = self._backoff.of(owner)
-        observed, now_ns = await self._observe(owner, state.held), self._clock.wall_ns()
+        observed = await self._observe(owner, state.held)
+        now_ns = self._clock.wall_ns()
         plan = await in_slices(replicas.planning(observed, now_ns))
         # A pod that has ended meanwhile is held back in the next reconcile.
         if self._backoff.of(owner).held == state.held:
@@ -139,7 +141,8 @@ class ReplicasReconciler:
                 active = active.plus(replicas.counts_of(owner, pods, planned_ns), times)
         terminating = len(plan.terminating) + len(changes.terminating)
         status = replicas.status(owner, active, terminating, failure, self._clock.wall_ns())
-        key, is_changed = key_of(owner), status != owner.status
+        key = key_of(owner)
+        is_changed = status != owner.status
         if is_changed and not plan.complete and self._can_wait(owner, status) and not self._lane.admits(key):
             return
         self._lane.leave(key)

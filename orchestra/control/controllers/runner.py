@@ -97,7 +97,8 @@ class Controller(Generic[K]):
             log.debug("the queue is closed", controller=self.name)
 
     async def _step(self) -> None:
-        key, cooldown_ns = await self.queue.get(), 0
+        key = await self.queue.get()
+        cooldown_ns = 0
         try:
             await give_way()
             cooldown_ns = await self._reconcile(key)

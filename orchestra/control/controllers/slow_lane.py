@@ -28,7 +28,9 @@ class SlowLane(Generic[K]):
     """
 
     def __init__(self, clock: Clock, is_burst: Callable[[], bool], requeue: Callable[[K], None]) -> None:
-        self._now_ns, self._is_burst, self._requeue = clock.monotonic_ns, is_burst, requeue
+        self._now_ns = clock.monotonic_ns
+        self._is_burst = is_burst
+        self._requeue = requeue
         self._tokens, self._filled_ns = float(AT_ONCE), self._now_ns()
         # Each key with the time at which it has begun to wait.
         self._waiting: OrderedDict[K, int] = OrderedDict()
@@ -52,7 +54,8 @@ class SlowLane(Generic[K]):
     def _take_token(self) -> bool:
         now_ns = self._now_ns()
         tokens = min(AT_ONCE, self._tokens + (now_ns - self._filled_ns) * PER_SECOND / NS_PER_SECOND)
-        self._tokens, self._filled_ns = tokens - (tokens >= 1), now_ns
+        self._tokens = tokens - (tokens >= 1)
+        self._filled_ns = now_ns
         return tokens >= 1
 
     def _look_later(self) -> None:

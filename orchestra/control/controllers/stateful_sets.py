@@ -40,7 +40,8 @@ class StatefulSetReconciler:
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._dependents = Dependents(context, STATEFUL_SET, POD, self.queue, self._writes, pod_matters)
-        self._sets, self._pods = self._dependents.owners, self._dependents.cache
+        self._sets = self._dependents.owners
+        self._pods = self._dependents.cache
         self._recorder = recorder = context.recorder("statefulset-controller")
         self._backoff = PodBackoff(context, self._dependents, wanted_replicas, recorder)
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
@@ -92,7 +93,8 @@ class StatefulSetReconciler:
 
         Returns the remaining actions, and the reason why one of those pods waits.
         """
-        create, why = [], ""
+        create = []
+        why = ""
         for pod in actions.create:
             name = pod.metadata.name
             if (other := self._pods.get(*key_of(pod))) is not None:
@@ -107,7 +109,8 @@ class StatefulSetReconciler:
     async def _apply(self, owner: apps.StatefulSet, actions: PodActions) -> PodChanges:
         # A claim that was deleted before its pod found a node is created again.
         unplaced = [pod for pod in actions.claim.owned if not pod.spec.nodeName and is_active(pod)]
-        refusal, create = None, []
+        refusal = None
+        create = []
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)

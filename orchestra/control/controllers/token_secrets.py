@@ -69,10 +69,12 @@ class TokenSecretsReconciler:
     async def reconcile(self, key: Key) -> Outcome:
         """Fills a Secret, renews it when the authority is replaced, and deletes it with its account."""
         await self._writes.seen(key, self._secrets)
-        secret, authorities = self._secrets.get(*key), self._authority.certificates()
+        secret = self._secrets.get(*key)
+        authorities = self._authority.certificates()
         if secret is None or secret.type != TOKEN_TYPE or not authorities:
             return DONE
-        metadata, annotations = secret.metadata, secret.metadata.annotations
+        metadata = secret.metadata
+        annotations = secret.metadata.annotations
         token = secret.data.get(pod_account.TOKEN, b"")
         claimed = claimed_secret(token)
         if token and claimed is None:
@@ -92,7 +94,8 @@ class TokenSecretsReconciler:
         self, secret: core.Secret, account: core.ServiceAccount, authorities: bytes
     ) -> ApiObject:
         filled = copy_of(secret)
-        annotations, data = filled.metadata.annotations, filled.data
+        annotations = filled.metadata.annotations
+        data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
         data[pod_account.AUTHORITIES] = authorities
         data[pod_account.NAMESPACE] = secret.metadata.namespace.encode()

@@ -66,7 +66,8 @@ class UnenforcedPoliciesReconciler:
         now_ns = self._now_ns()
         repeat_ns, warned = self._warned.pop(key, (now_ns, set()))
         if repeat_ns <= now_ns:
-            repeat_ns, warned = now_ns + _REPEAT_NS, set()
+            repeat_ns = now_ns + _REPEAT_NS
+            warned = set()
         if not (why := self._unable.get(key)):
             return DONE
         for pod in self._pods.by_index(BY_NODE, key):

@@ -56,7 +56,8 @@ class VolumeCopiesReconciler:
         self, context: ControllerContext, run_commands: RunCommands, why_unplaced: WhyUnplaced
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
-        self._context, self._run_commands = context, run_commands
+        self._context = context
+        self._run_commands = run_commands
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
         self._sights = VolumeSights(context, why_unplaced)
@@ -107,10 +108,8 @@ class VolumeCopiesReconciler:
     async def _stand(self, key: str, seen: Seen) -> Outcome:
         """Writes the volume's standing, and why it does not fail over."""
         why = failovers.why_none(seen) if seen.is_replicated else ""
-        wanted, stored = (
-            {STANDING: replicas.standing(seen), NO_FAILOVER: why},
-            seen.volume.metadata.annotations,
-        )
+        wanted = {STANDING: replicas.standing(seen), NO_FAILOVER: why}
+        stored = seen.volume.metadata.annotations
 
         def change(live: storage.PersistentVolume) -> None:
             for name, value in wanted.items():
@@ -161,7 +160,8 @@ class VolumeCopiesReconciler:
                 await self._write(seen, step.then(results[-1]))
                 memory.troubles.pop(step.job, None)
                 if step.job == replicas.JOB:
-                    memory.copied_ns, memory.begun_ns = self._context.clock.monotonic_ns(), seen.now_ns
+                    memory.copied_ns = self._context.clock.monotonic_ns()
+                    memory.begun_ns = seen.now_ns
                     memory.full.discard(step.nodes[-1])
                     self._wake(key)
         return Outcome(0)
@@ -199,7 +199,8 @@ class VolumeCopiesReconciler:
             self._sights.replicating -= run.job == replicas.JOB
 
     async def _write(self, seen: Seen, write: Write) -> None:
-        name, before = seen.volume.metadata.name, seen.copies()
+        name = seen.volume.metadata.name
+        before = seen.copies()
         if write.copies == before:
             return
 
@@ -214,7 +215,8 @@ class VolumeCopiesReconciler:
         volume = await self._writes.mutate(name, seen.volume, change)
         memory = self._memories.setdefault(name, Memory())
         if before.task and not write.copies.task:
-            memory.troubles, memory.copied_ns = {}, None
+            memory.troubles = {}
+            memory.copied_ns = None
         if before.replica_node != write.copies.replica_node:
             memory.troubles.pop(replicas.JOB, None)
         for event in write.events:

@@ -50,9 +50,11 @@ class VolumeSights:
     """Makes the `Seen` of any volume. The controller keeps `memories` and `replicating` up to date."""
 
     def __init__(self, context: ControllerContext, why_unplaced: WhyUnplaced) -> None:
-        self._context, self._why_unplaced = context, why_unplaced
+        self._context = context
+        self._why_unplaced = why_unplaced
         self._began_ns = context.clock.monotonic_ns()
-        self.caches, self.nodes = VolumeCaches(context.informers), context.informers.of(NODE)
+        self.caches = VolumeCaches(context.informers)
+        self.nodes = context.informers.of(NODE)
         self.caches.volumes.add_index(_BY_TASK, _task_ids)
         self.memories: dict[str, Memory] = {}
         self.replicating = 0
@@ -88,7 +90,8 @@ class VolumeSights:
         if volume is None or not volumes.node_of(volume) or volumes.is_to_erase(volume):
             return None
         found = self.caches.classes.get("", volume.spec.storageClassName)
-        memory, clock = self.memories.get(volume.metadata.name) or Memory(), self._context.clock
+        memory = self.memories.get(volume.metadata.name) or Memory()
+        clock = self._context.clock
         liveness = self._context.liveness
         return Seen(
             volume,
@@ -117,7 +120,8 @@ class VolumeSights:
         self, first: storage.PersistentVolume
     ) -> tuple[list[core.Pod], list[storage.PersistentVolume]]:
         """Returns the pods and the other volumes of a volume's company."""
-        found, pods = {first.metadata.name: first}, {}
+        found = {first.metadata.name: first}
+        pods = {}
         # While a move holds the volumes, there may be no pod that links them.
         if _task_ids(first) and (task := read_copies(first).task) and task.verb == MOVE:
             found |= {each.metadata.name: each for each in self.caches.volumes.by_index(_BY_TASK, task.id)}

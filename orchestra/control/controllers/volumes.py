@@ -92,7 +92,8 @@ class VolumesReconciler:
         return Outcome(0) if step.verb else DONE
 
     async def _plan_claim(self, claim: storage.PersistentVolumeClaim) -> Step:
-        caches, name = self._caches, claim.spec.volumeName
+        caches = self._caches
+        name = claim.spec.volumeName
         if claim.metadata.HasField("deletionTimestamp"):
             # The caches must show every pod that was bound, and every volume that was made, before the
             # deletion.

@@ -20,7 +20,8 @@ async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[ApiObject] | No
 
     It does not look at matchConditions.
     """
-    form, named = Resource(POD), hook.spec.clientConfig.service
+    form = Resource(POD)
+    named = hook.spec.clientConfig.service
     is_for_pods = any(it.serves(form) and it.covers("CREATE", POD.plural, "") for it in hook.rules)
     if hook.fails_open or not named.name or not is_for_pods:
         return None
@@ -43,7 +44,8 @@ async def irreplaceable(objects: ObjectStore, pods: Sequence[ApiObject], cut_off
 
     The pods on the nodes `cut_off` count as unready.
     """
-    namespaces, found = {pod.metadata.namespace for pod in pods}, set[str]()
+    namespaces = {pod.metadata.namespace for pod in pods}
+    found = set[str]()
     for hook in (await objects.reviewing.configurations.refresh()).derived(Hooks).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
             own = await own_pods(objects, hook) or ()

@@ -133,7 +133,8 @@ async def unless_gone(write: Awaitable[T]) -> T | None:
 
 async def remove_finalizer(objects: ObjectStore, obj: ApiObject, finalizer: str) -> None:
     """Takes a finalizer off an object, unless the object is gone."""
-    its, change = obj.metadata, partial(drop_finalizer, finalizer)
+    its = obj.metadata
+    change = partial(drop_finalizer, finalizer)
     await unless_gone(objects.mutate(kind_of(obj), its.namespace, its.name, change, uid=its.uid))
 
 

@@ -23,7 +23,9 @@ class Growth:
     """Places the waiting pods on the model: on present or ordered nodes, draining ones, or else new ones."""
 
     def __init__(self, cluster: Cluster, model: Model, plan: Plan) -> None:
-        self._cluster, self._model, self._plan = cluster, model, plan
+        self._cluster = cluster
+        self._model = model
+        self._plan = plan
         self._daemons = [
             Daemon(each, "")
             for each in cluster.daemon_sets
@@ -58,7 +60,8 @@ class Growth:
 
     def _begin(self, shape: Shape) -> Iterator[None]:
         """Adds the nodes that are on their way, and orders those that the shape's minimum lacks."""
-        nodes, record = self._model.of_shape[shape.name], self._cluster.record(shape)
+        nodes = self._model.of_shape[shape.name]
+        record = self._cluster.record(shape)
         self._examples[shape.name] = next(filter(is_usable, nodes), None)
         open_ones = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
         open_ones.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
@@ -122,7 +125,8 @@ class Growth:
         Real nodes then differ from the template, and no number of them helps. That node stays as the proof,
         or else it would be removed and ordered in turns.
         """
-        model, name = self._model, self._newest[shape.name]
+        model = self._model
+        name = self._newest[shape.name]
         if (
             not name
             or name in model.needed

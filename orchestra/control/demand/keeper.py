@@ -78,9 +78,12 @@ class NodeKeeper:
         provider: Provider,
         is_master: Callable[[core.Node], bool],
     ) -> None:
-        self._objects, self._clock, self._of = context.objects, context.clock, context.informers.of
+        self._objects = context.objects
+        self._clock = context.clock
+        self._of = context.informers.of
         self._recorder = context.recorder("node-demand")
-        self._provider, self._is_master = provider, is_master
+        self._provider = provider
+        self._is_master = is_master
         self._claims = partial(PodClaims, VolumeCaches(context.informers), space=space)
         self._informers = context.informers
         self._changed = asyncio.Event()
@@ -249,7 +252,9 @@ class NodeKeeper:
 
     async def _plan(self) -> tuple[Plan, int]:
         """Returns a plan, and the nanoseconds that it took."""
-        of, provider, plan = self._of, self._provider, Plan()
+        of = self._of
+        provider = self._provider
+        plan = Plan()
         self._planned_at, nodes = self._now(), of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
         if not (
@@ -283,7 +288,8 @@ class NodeKeeper:
         for _ in fill_plan(cluster, plan):
             if (slice_ns := self._clock.monotonic_ns() - paused_ns) > _SLICE_NS:
                 await asyncio.sleep(0)
-                busy_ns, paused_ns = busy_ns + slice_ns, self._clock.monotonic_ns()
+                busy_ns = busy_ns + slice_ns
+                paused_ns = self._clock.monotonic_ns()
         self._planned = {name_of(node): node for node in nodes}
         return plan, busy_ns
 
@@ -320,7 +326,8 @@ class NodeKeeper:
 
     async def _start(self, shape: Shape, add: int, remove: Sequence[str], pods: Sequence[core.Pod]) -> None:
         """Starts the program, once the store says so: the next leader must not ask for the same again."""
-        nodes, record = self._nodes_of(shape), self._record(shape)
+        nodes = self._nodes_of(shape)
+        record = self._record(shape)
         if add:
             record = record.ordered(add, nodes, self._now() + int(self._provider.timeout_seconds))
         await self._write(shape, record)

@@ -17,7 +17,8 @@ from orchestra.pb import core
 
 log = get_logger("demand")
 
-NAMESPACE, NAME = "kube-system", "node-demand"
+NAMESPACE = "kube-system"
+NAME = "node-demand"
 # This annotation has one of the three stages below, and the time at which it began.
 LEAVING: Final = "orchestra.dev/scale-down"
 # The node is cordoned, and demand can still bring it back.

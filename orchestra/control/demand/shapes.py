@@ -127,12 +127,14 @@ def _shape(entry: Any) -> Shape:
             raise ValueError(f"{key} is missing")
     if wrong := names.dns_label(str(entry["name"])):
         raise ValueError(f'the name "{entry["name"]}" is not valid: {wrong}')
-    least, most = _count(entry, "min"), _count(entry, "max")
+    least = _count(entry, "min")
+    most = _count(entry, "max")
     if least > most:
         raise ValueError(f"min is {least}, which is more than max")
     if entry.get("removable", "false") not in ("true", "false"):
         raise ValueError("removable must be true or false")
-    if not isinstance(taints := entry.get("taints", []), list):
+    taints = entry.get("taints", [])
+    if not isinstance(taints, list):
         raise ValueError("taints must be a list, such as [gpu=true:NoSchedule]")
     return Shape(
         entry["name"],

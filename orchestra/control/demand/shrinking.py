@@ -38,7 +38,9 @@ class Shrinkage:
     """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together."""
 
     def __init__(self, cluster: Cluster, model: Model, plan: Plan) -> None:
-        self._cluster, self._model, self._plan = cluster, model, plan
+        self._cluster = cluster
+        self._model = model
+        self._plan = plan
         self._shapes = {shape.name: shape for shape in cluster.shapes if shape.removable}
         # How many working nodes each shape would still have.
         self._staying: Counter[str] = Counter()
@@ -59,7 +61,9 @@ class Shrinkage:
 
     def _candidates(self) -> Steps[list[core.Node]]:
         """Returns the nodes to try: the empty ones, those that were unneeded, and some of the others."""
-        names, count, unneeded = [], self._model.movable_count, self._cluster.unneeded
+        names = []
+        count = self._model.movable_count
+        unneeded = self._cluster.unneeded
         for shape in self._shapes.values():
             if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming:
                 for node in self._model.of_shape[shape.name]:
@@ -77,7 +81,8 @@ class Shrinkage:
         return [self._model.nodes[name] for name in first + others[start : start + TRIED_MAX]]
 
     def _consider(self, node: core.Node) -> None:
-        name, shape = name_of(node), self._shapes[shape_name(node)]
+        name = name_of(node)
+        shape = self._shapes[shape_name(node)]
         if name in self._model.needed or name in self._plan.kept or self._staying[shape.name] <= shape.least:
             return
         if why := self._why_kept(node) or self._spent_budget(node):
@@ -93,7 +98,8 @@ class Shrinkage:
                 self._plan.stages[name] = DRAINING, "its pods fit elsewhere" if has_pods else "it is idle"
 
     def _advance(self, node: core.Node) -> None:
-        name, (stage, since) = name_of(node), stage_of(node)
+        name = name_of(node)
+        (stage, since) = stage_of(node)
         age = abs(self._cluster.now - since)
         shape = self._shapes.get(shape_name(node))
         if not node.spec.unschedulable:
@@ -132,7 +138,8 @@ class Shrinkage:
 
     def _move_pods(self, node: core.Node) -> core.Pod | None:
         """Cordons a node of the model and moves its pods, or else returns a pod that does not fit."""
-        model, name = self._model, name_of(node)
+        model = self._model
+        name = name_of(node)
         pods = [pod for pod in self._movable(node) if not is_deleting(pod)]
         model.set_cordon(name, is_cordoned=True)
         for pod in pods:
@@ -140,7 +147,8 @@ class Shrinkage:
         targets = set()
         for pod in pods:
             # A pod that tolerates a cordon could come back.
-            if (target := model.choose(pod)) is None or not model.refusal(pod, name):
+            target = model.choose(pod)
+            if target is None or not model.refusal(pod, name):
                 for each in pods:
                     model.place(each, name)
                 model.view.set_node(node)
@@ -173,7 +181,8 @@ class Shrinkage:
         return _is_local(volume) or not any(is_reachable(volume, each) for each in others)
 
     def _why_stays(self, pod: core.Pod) -> str:
-        consent, owner = pod.metadata.annotations.get(SAFE_TO_EVICT), owner_of(pod)
+        consent = pod.metadata.annotations.get(SAFE_TO_EVICT)
+        owner = owner_of(pod)
         if is_daemon(pod) or mirrored(pod):
             return ""
         if consent == "false":
@@ -221,7 +230,8 @@ class Shrinkage:
     @cached_property
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
         """A provisioned volume of each node that holds any, and one of the others for each node affinity."""
-        held, limited = {}, {}
+        held = {}
+        limited = {}
         for volume in self._cluster.volumes:
             if holders := volumes.holders(volume):
                 held.update(dict.fromkeys(holders, name_of(volume)))

@@ -53,7 +53,8 @@ class Edge:
         self.serving_changed: Signal[[Collection[str] | None]] = Signal()
         # `table.losses()` or `proxies.refusal()` has a new answer for this source or certificate.
         self.verdict_changed: Signal[[str]] = Signal()
-        self._has_changes, self._is_flushed = asyncio.Event(), asyncio.Event()
+        self._has_changes = asyncio.Event()
+        self._is_flushed = asyncio.Event()
         self._is_flushed.set()
         # The order of each piece, as the nodes have it. Certificates are apart because they go first.
         self._certificates: dict[Hashable, bytes] = {}
@@ -110,7 +111,8 @@ class Edge:
         first: dict[Hashable, bytes] = {}
         last: dict[Hashable, bytes] = {}
         for change in changes:
-            key, entry = change.key, _order(change)
+            key = change.key
+            entry = _order(change)
             is_certificate = len(key) == 2 and key[0] == "certificate"
             sent = self._certificates if is_certificate else self._others
             if change.removed and sent.pop(key, None) is not None:

@@ -107,7 +107,8 @@ class Proxies:
     ) -> None:
         self._feed = feed
         self._chosen_changed = chosen_changed
-        self._serving_changed, self._refusals_changed = serving_changed, refusals_changed
+        self._serving_changed = serving_changed
+        self._refusals_changed = refusals_changed
         self._nodes = {node.metadata.name: _summary(node) for node in nodes.list()}
         self._reports: dict[str, routes.ProxyReport] = {}
         # For each front and silent node, whether the time for its report is over.
@@ -121,7 +122,8 @@ class Proxies:
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         known = new if new is not None else old
         assert known is not None
-        name, after = known.metadata.name, None if new is None else _summary(new)
+        name = known.metadata.name
+        after = None if new is None else _summary(new)
         before = self._nodes.pop(name, None)
         if after is None:
             self._feed.reports.pop(name, None)
@@ -179,10 +181,14 @@ class Proxies:
 
     def serving(self, front: str) -> Serving:
         """Who serves a front of the table."""
-        nodes, problems, is_known = [], [], True
+        nodes = []
+        problems = []
+        is_known = True
         for name in self.chosen:
-            node, report = self._nodes[name], self._reports.get(name) or routes.ProxyReport()
-            port, why = report.ports.get(front, 0), report.problem or report.unserved_fronts.get(front, "")
+            node = self._nodes[name]
+            report = self._reports.get(name) or routes.ProxyReport()
+            port = report.ports.get(front, 0)
+            why = report.problem or report.unserved_fronts.get(front, "")
             if not node.is_ready:
                 problems.append((1, f"node {name} is not ready"))
             elif why:

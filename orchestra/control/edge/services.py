@@ -19,7 +19,8 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import BY_CONTROLLER
 
 _GIVEN = "orchestra.dev/given"
-_MANAGED_BY, _MANAGER = "app.kubernetes.io/managed-by", "orchestra-edge"
+_MANAGED_BY = "app.kubernetes.io/managed-by"
+_MANAGER = "orchestra-edge"
 
 
 def is_ours(obj: ApiObject) -> bool:
@@ -89,7 +90,8 @@ class FrontServices:
     async def remove(self, namespace: str, name: str) -> None:
         """Deletes a Service that keep() has made, if there is one. Its slices go with their owner."""
         await self._writes.seen((namespace, name), self._services)
-        if (service := self._services.get(namespace, name)) is not None and is_ours(service):
+        service = self._services.get(namespace, name)
+        if service is not None and is_ours(service):
             await unless_gone(self._writes.delete((namespace, name), service))
             await self._writes.seen((namespace, name), self._services)
 
@@ -106,7 +108,8 @@ class FrontServices:
         if not spec.ipFamilyPolicy:
             spec.ipFamilyPolicy = "PreferDualStack"
         if self.has_pool:
-            spec.type, spec.externalTrafficPolicy = "LoadBalancer", "Local"
+            spec.type = "LoadBalancer"
+            spec.externalTrafficPolicy = "Local"
             if not spec.HasField("allocateLoadBalancerNodePorts"):
                 spec.allocateLoadBalancerNodePorts = False
             if address:

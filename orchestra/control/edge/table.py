@@ -187,7 +187,8 @@ class Table:
         changed: Callable[[], None] = lambda: None,
         losses_changed: Callable[[str], None] = lambda source: None,
     ) -> None:
-        self._changed, self._losses_changed = changed, losses_changed
+        self._changed = changed
+        self._losses_changed = losses_changed
         self._sources: dict[str, Routes] = {}
         self._hosts: dict[HostKey, dict[_Age, HostPart]] = {}
         # The keys of `_hosts`, by their names.
@@ -245,7 +246,8 @@ class Table:
     def _replace(self, before: Routes | None, after: Routes) -> None:
         if before is None:
             before = Routes(after.source, after.created)
-        old_age, new_age = _age(before), _age(after)
+        old_age = _age(before)
+        new_age = _age(after)
         for key in {**before.hosts, **after.hosts}:
             if old_age != new_age or before.hosts.get(key) != after.hosts.get(key):
                 parts = self._hosts.setdefault(key, {})
@@ -344,7 +346,8 @@ def _merged(key: HostKey, parts: list[tuple[str, HostPart]]) -> tuple[bytes, dic
     host = routes.Host(front=key.front, name=key.name, one_label=key.one_label)
     losses: dict[str, list[Loss]] = {}
     candidates: list[tuple[tuple[int, ...], Ranked, str]] = []
-    size, certificate_source = 0, ""
+    size = 0
+    certificate_source = ""
     for source, part in parts:
         host.ends_search |= part.ends_search
         needed = sum(len(rule.encoded) for rule in part.rules)
@@ -354,7 +357,8 @@ def _merged(key: HostKey, parts: list[tuple[str, HostPart]]) -> tuple[bytes, dic
         size += needed
         candidates += ((rule.rank, rule, source) for rule in part.rules)
         if part.certificate and not certificate_source:
-            host.certificate, certificate_source = part.certificate, source
+            host.certificate = part.certificate
+            certificate_source = source
         elif part.certificate and part.certificate != host.certificate:
             losses[source] = [Loss(key, certificate_source)]
     served: list[tuple[Ranked, str]] = []

@@ -36,7 +36,8 @@ class EdgeWaker:
     """Keeps the feed incomplete until each part that a new leader has to wake has caught up."""
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
-        self._context, self._feed = context, feed
+        self._context = context
+        self._feed = feed
         self._wanted = frozenset(resource for resources in PARTS.values() for resource in resources)
         self._changed = asyncio.Event()
         self._caches = context.informers.of_all(self._is_wanted, self._object_changed)

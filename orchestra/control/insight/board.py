@@ -180,7 +180,8 @@ class Board:
         self._sites = None
         self.census.clear()
         self.census = Census(self._hub.informers, self._clock)
-        self._is_current, self._examined = False, -1
+        self._is_current = False
+        self._examined = -1
 
     def _publish(self, *, is_running: bool = True) -> None:
         self._next.set_result(is_running)
@@ -188,7 +189,9 @@ class Board:
 
     async def _publish_changes(self) -> None:
         loop = asyncio.get_running_loop()
-        wanted_at, ticked_at, beat_at = loop.time(), -_TICK_SECONDS, -LOADS_SECONDS
+        wanted_at = loop.time()
+        ticked_at = -_TICK_SECONDS
+        beat_at = -LOADS_SECONDS
         published: tuple[object, ...] = ()
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
@@ -204,7 +207,9 @@ class Board:
             if is_beat := loop.time() >= beat_at + LOADS_SECONDS:
                 beat_at, self.beats, self.used = loop.time(), self.beats + 1, self._used_by_all()
             if has_changed or is_beat or published != self._beside_the_census:
-                self._is_current, self.summaries, published = True, {}, self._beside_the_census
+                self._is_current = True
+                self.summaries = {}
+                published = self._beside_the_census
                 self.now = self._clock.wall_ns() / NS_PER_SECOND
                 self._publish()
                 await self._rest()
@@ -217,7 +222,8 @@ class Board:
         await asyncio.sleep(_APART_SECONDS)
         now = asyncio.get_running_loop().time()
         earned = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
-        self._rested_at, self.spent_seconds = min(earned, now + _APART_SECONDS_MAX), 0.0
+        self._rested_at = min(earned, now + _APART_SECONDS_MAX)
+        self.spent_seconds = 0.0
         await asyncio.sleep(self._rested_at - now)
 
     @property
@@ -265,7 +271,8 @@ class Board:
 
     def _used_by_all(self) -> pb.Amounts:
         beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
-        cores, memory = sum(it.cpu_millis for it in beats) / 1000, sum(it.memory_bytes for it in beats)
+        cores = sum(it.cpu_millis for it in beats) / 1000
+        memory = sum(it.memory_bytes for it in beats)
         return pb.Amounts(cores=cores, memory_bytes=memory)
 
 

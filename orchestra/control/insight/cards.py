@@ -80,7 +80,8 @@ def fill_application(census: Census, name: Name, group: Group, card: pb.Card) ->
     wanted = "" if obj is None else _wanted_revision(census, obj)
     for (_, pod), row in _shown(group.pods):
         shown = _add_pod(card, pod, row)
-        shown.node, shown.outdated = row.node, bool(wanted) and row.revision != wanted
+        shown.node = row.node
+        shown.outdated = bool(wanted) and row.revision != wanted
     if group.addresses is None:
         services, ingresses = (
             census.informers.of(kind).list(name.namespace) for kind in (kinds.SERVICE, kinds.INGRESS)
@@ -101,7 +102,8 @@ def _pod_labels(census: Census, workload: ApiObject | None, group: Group) -> Map
 
 def _wanted_revision(census: Census, obj: ApiObject) -> str:
     """Returns the label's value of the pods that have a workload's present template, or "" if none tells."""
-    kind, uid = kind_of(obj), obj.metadata.uid
+    kind = kind_of(obj)
+    uid = obj.metadata.uid
     if kind is kinds.STATEFUL_SET:
         return str(obj.status.updateRevision)
     if kind is kinds.DEPLOYMENT:

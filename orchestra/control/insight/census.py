@@ -99,8 +99,10 @@ class Groups:
             await give_way(for_answer=True)
             if (group := self.by_name.get(name)) is None:
                 continue
-            old, new = group.verdict, self._judge(name, group)
-            group.verdict, group.card = new, None
+            old = group.verdict
+            new = self._judge(name, group)
+            group.verdict = new
+            group.card = None
             if (old and old.state) != (new and new.state):
                 self._file(name, old, -1)
                 self._file(name, new, 1)
@@ -171,9 +173,12 @@ class Census:
 
     def clear(self) -> None:
         """Frees the memory. It would stay, because the census and its lists refer to each other."""
-        self._rows, self._due, self.gateway_urls = {}, [], no_urls
+        self._rows = {}
+        self._due = []
+        self.gateway_urls = no_urls
         for groups in self._lists:
-            groups.by_name, groups.order = {}, []
+            groups.by_name = {}
+            groups.order = []
 
     def _tell(
         self, handler: Callable[[ApiObject, ApiObject, ApiObject], None], old: ApiObject, new: ApiObject
@@ -212,8 +217,10 @@ class Census:
                 heapq.heappush(self._due, (row.verdict.due_ns, key))
 
     def _row_of(self, pod: core.Pod) -> PodRow:
-        verdict, application = states.of_pod(pod, self._clock.wall_ns()), application_of_pod(pod, self.find)
-        if (known := self.applications.by_name.get(application)) is not None and known.pods:
+        verdict = states.of_pod(pod, self._clock.wall_ns())
+        application = application_of_pod(pod, self.find)
+        known = self.applications.by_name.get(application)
+        if known is not None and known.pods:
             # All pods of an application share one name in memory.
             application = next(iter(known.pods.values())).application
         asked = {} if verdict.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)

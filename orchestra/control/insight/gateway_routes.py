@@ -52,9 +52,11 @@ def _listeners(gateway: Json) -> list[_Listener]:
 
 
 def _routed(namespace: str, route: Json) -> _Routed:
-    parents, paths = [], dict[str, str]()
+    parents = []
+    paths = dict[str, str]()
     for status in route.get("status", {}).get("parents", ()):
-        ref, conditions = status["parentRef"], status.get("conditions", ())
+        ref = status["parentRef"]
+        conditions = status.get("conditions", ())
         is_accepted = any((each["type"], each["status"]) == ("Accepted", "True") for each in conditions)
         if is_accepted and ref.get("kind", GATEWAY) == GATEWAY:
             gateway = str(ref.get("namespace") or namespace), str(ref["name"])
@@ -88,7 +90,8 @@ class GatewayRoutes:
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
         for cache in caches.values():
             await cache.synced.wait()
-        self._gateways, self._routes = {}, {}
+        self._gateways = {}
+        self._routes = {}
         self._changed("")
         for kind, cache in caches.items():
             await cache.subscribe_in_slices(self._gateway_changed if kind == GATEWAY else self._route_changed)

@@ -57,9 +57,11 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
     if request.problems > PROBLEMS_MAX:
         raise BadRequest(f"a summary has at most {PROBLEMS_MAX} problems")
-    rights, namespace = Rights(is_stream=True), request.application.namespace or request.namespace
+    rights = Rights(is_stream=True)
+    namespace = request.application.namespace or request.namespace
     listed = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
-    sees_all_pods, sees_masters = await rights.lists(kinds.POD), await rights.has(MEMBERS)
+    sees_all_pods = await rights.lists(kinds.POD)
+    sees_masters = await rights.has(MEMBERS)
     # Most clusters have no Gateways, so the summary does not name them among what is hidden.
     hidden = rights.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
@@ -104,7 +106,8 @@ class _Section:
     def update(self, board: Board, groups: Groups, update: pb.OverviewUpdate, listing: pb.Listing) -> None:
         """Adds the changed cards to `update`, and fills `listing` if the window has others now."""
         if self._version != groups.version:
-            self._version, window = groups.version, self._window
+            self._version = groups.version
+            window = self._window
             matching = [name for _, _, name in groups.order if self.matches(name)]
             self.names = matching[window.offset : window.offset + window.limit]
             new = pb.Listing(total=len(matching), keys=[name.key for name in self.names])
@@ -115,7 +118,8 @@ class _Section:
         sent, self._sent = self._sent, {}
         for name in self.names:
             card = self._sent[name] = cards.card_of(board.census, name, groups.by_name[name], self._fill)
-            if (before := sent.get(name)) is not card and before != card:
+            before = sent.get(name)
+            if before is not card and before != card:
                 update.cards.append(card)
                 for field in self._hidden:
                     update.cards[-1].ClearField(field)
@@ -161,7 +165,8 @@ class _Viewer:
         only = Name.in_ref(request.application) if request.application.name else None
 
         def is_listed(kind: Kind) -> Callable[[Name], bool]:
-            is_seen, scope = kind in listed and only is None, namespace * kind.namespaced
+            is_seen = kind in listed and only is None
+            scope = namespace * kind.namespaced
             return lambda name: is_seen and search in name.name and scope in ("", name.namespace)
 
         def is_application(name: Name) -> bool:
@@ -185,7 +190,9 @@ class _Viewer:
 
     def update(self) -> pb.OverviewUpdate:
         """Returns what has changed since the last call."""
-        board, census, update = self._board, self._board.census, pb.OverviewUpdate()
+        board = self._board
+        census = self._board.census
+        update = pb.OverviewUpdate()
         if (summary := board.summaries.get(self._view)) is None:
             summary = board.summaries[self._view] = self._summarize()
         if summary != self._summary:
@@ -196,7 +203,8 @@ class _Viewer:
         self._applications.update(board, census.applications, update, update.applications)
         self._claims.update(board, census.claims, update, update.volumes)
         if self._beat != board.beats or update.HasField("nodes"):
-            self._beat, update.now = board.beats, board.now
+            self._beat = board.beats
+            update.now = board.now
             if kinds.NODE in self._listed:
                 update.loads.add(used=board.used, allocatable=board.machines.allocatable)
             for name in self._nodes.names:
@@ -204,7 +212,8 @@ class _Viewer:
         return update
 
     def _summarize(self) -> pb.Summary:
-        board, census = self._board, self._board.census
+        board = self._board
+        census = self._board.census
         summary = pb.Summary(hidden=self._hidden)
         if kinds.NODE in self._listed:
             summary.nodes.update(_by_state((key[2], n) for key, n in census.nodes.counts.get("", {}).items()))
@@ -233,7 +242,8 @@ class _Viewer:
         return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)
 
     def _problems(self) -> Iterator[pb.Problem]:
-        board, census = self._board, self._board.census
+        board = self._board
+        census = self._board.census
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in board.masters)
             yield from (_problem(each, is_bad=is_bad) for each in board.master_findings)

@@ -71,7 +71,8 @@ def application_of(name: Name, find: Find) -> Name:
 
 def application_of_pod(pod: core.Pod, find: Find) -> Name:
     """Returns the application of a pod, which is the pod itself if it has no controller."""
-    name, owner = Name.of(pod), controller_of(pod)
+    name = Name.of(pod)
+    owner = controller_of(pod)
     if owner is None:
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
         return name._replace(kind=STATIC_PODS, name=stem) if mirrored(pod) else name
@@ -85,5 +86,6 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
 
 def maker_of(workload: ApiObject) -> Name | None:
     """Returns the workload that has made this one, if a built-in one has."""
-    maker, owner = _MAKERS.get(kind_of(workload)), controller_of(workload)
+    maker = _MAKERS.get(kind_of(workload))
+    owner = controller_of(workload)
     return owner if maker is not None and owner is not None and owner.workload is maker else None

@@ -42,7 +42,8 @@ class Verdict(NamedTuple):
 def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
     """Judges a pod. Its status is that of `get pods`, unless that would hide a fault."""
     status, _, restarts, restarted_ns = summary_of(pod)
-    status, phase = sys.intern(status), pod.status.phase
+    status = sys.intern(status)
+    phase = pod.status.phase
     if phase in ("Succeeded", "Failed"):
         return Verdict(IDLE if phase == "Succeeded" else FAILED, status)
     if pod.metadata.HasField("deletionTimestamp"):
@@ -84,7 +85,8 @@ def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Jo
         return _of_job(obj, pods)
     if kind is kinds.CRON_JOB:
         return _of_cron_job(obj, pods, made)
-    progress, ready = progress_of(obj), pods.get(WELL, 0)
+    progress = progress_of(obj)
+    ready = pods.get(WELL, 0)
     counted = f"{ready} of {progress.wanted} ready"
     if (
         pods.get(BAD)
@@ -106,11 +108,14 @@ def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Jo
 
 def updated_pods(obj: ApiObject) -> int | None:
     """Returns how many pods have the workload's present template, or None if no pod has another."""
-    kind, status = kind_of(obj), obj.status
+    kind = kind_of(obj)
+    status = obj.status
     if kind is kinds.DAEMON_SET:
-        updated, pods = status.updatedNumberScheduled, status.currentNumberScheduled
+        updated = status.updatedNumberScheduled
+        pods = status.currentNumberScheduled
     elif kind in (kinds.DEPLOYMENT, kinds.STATEFUL_SET):
-        updated, pods = status.updatedReplicas, status.replicas
+        updated = status.updatedReplicas
+        pods = status.replicas
     else:
         return None
     return int(updated) if updated < pods else None
@@ -149,7 +154,8 @@ def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], made: Sequenc
         return Verdict(BAD, "Its run is stuck")
     if cron_job.spec.suspend:
         return Verdict(IDLE, "Suspended")
-    if (last := last_ended(made)) is not None and _of_job(last, {}).state == BAD:
+    last = last_ended(made)
+    if last is not None and _of_job(last, {}).state == BAD:
         return Verdict(BAD, "Its last run has failed")
     return (
         Verdict(WELL, "Running")

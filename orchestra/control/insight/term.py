@@ -91,11 +91,10 @@ class Term:
         return chain
 
     async def _advise(self, pod: core.Pod, rights: Rights) -> pb.Step | None:
-        key, now = (
-            (CALLER.get().user, pod.metadata.uid, unplaced_message(pod)),
-            asyncio.get_running_loop().time(),
-        )
-        if (known := self._advice.get(key)) is None or known[0] < now:
+        key = (CALLER.get().user, pod.metadata.uid, unplaced_message(pod))
+        now = asyncio.get_running_loop().time()
+        known = self._advice.get(key)
+        if known is None or known[0] < now:
             placement = await load("orchestra.control.insight.why.placement")
             known = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
             self._advice[key] = known

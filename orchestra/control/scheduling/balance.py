@@ -72,7 +72,8 @@ def moves(
     It yields None between short pieces of work, so that the caller can pause. `is_steady` tells whether a
     node has been ready for long enough to get pods.
     """
-    view, selections = ClusterView(), PolicySelections(policies)
+    view = ClusterView()
+    selections = PolicySelections(policies)
     # Pods are kept encoded, which takes a fifth of the memory.
     owned: dict[str, list[bytes]] = {}
     for namespace in namespaces:
@@ -120,7 +121,8 @@ def _sweep(
     candidates: Sequence[tuple[ApiObject, list[bytes]]],
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
-    cycle, has_moved = Cycle(view), True
+    cycle = Cycle(view)
+    has_moved = True
     while has_moved:
         has_moved = False
         for owner, encoded in candidates:
@@ -160,7 +162,9 @@ def _tallies(view: ClusterView, shape: PodShape) -> list[Tally]:
 
 def _standings(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Standing]:
     """Returns the standing that one more pod of the shape would have on each node."""
-    tallies, own, found = _tallies(view, shape), siblings(view, shape), []
+    tallies = _tallies(view, shape)
+    own = siblings(view, shape)
+    found = []
     for node in nodes:
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
@@ -180,7 +184,8 @@ def _is_better(new: _Standing, old: _Standing) -> bool:
 def _best_move(cycle: Cycle, owner: ApiObject, pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
-    view, shape = cycle.view, _shape(cycle.view, by_age[-1])
+    view = cycle.view
+    shape = _shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
     standings = dict(zip(sources, _standings(view, shape, sources), strict=True))
     company = {node: (sum(each.crowding), each.siblings, each.load) for node, each in standings.items()}
@@ -192,12 +197,15 @@ def _best_move(cycle: Cycle, owner: ApiObject, pods: Sequence[core.Pod]) -> Move
 
 
 def _move_from(cycle: Cycle, owner: ApiObject, pod: core.Pod, shape: PodShape) -> Move | None:
-    view, uid, source = cycle.view, pod.metadata.uid, cycle.view.nodes[pod.spec.nodeName]
+    view = cycle.view
+    uid = pod.metadata.uid
+    source = cycle.view.nodes[pod.spec.nodeName]
     # The replacement may be placed while the pod is ending, or after it is gone.
     view.place(uid, source.name, replace(shape, is_ending=True))
     early = cycle.best(shape)
     view.release(uid)
-    late, refusals = cycle.best(shape), cycle.refusals(shape, source)
+    late = cycle.best(shape)
+    refusals = cycle.refusals(shape, source)
     broken = [bar.reason for bar in cycle.bars(shape) if bar.nodes & source.bit and bar.yields_to_eviction]
     targets = sorted({*early, *late}, key=lambda node: node.name)
     old, *new = _standings(view, shape, [source, *targets])

@@ -41,8 +41,12 @@ class Binder:
         recorder: Recorder,
         clock: Clock,
     ) -> None:
-        self._objects, self._ledger, self._preemptor = objects, ledger, preemptor
-        self._space, self._recorder, self._clock = space, recorder, clock
+        self._objects = objects
+        self._ledger = ledger
+        self._preemptor = preemptor
+        self._space = space
+        self._recorder = recorder
+        self._clock = clock
 
     async def bind(self, pod: core.Pod, node: str) -> None:
         """Binds a pod to the node on which it is assumed."""
@@ -117,7 +121,8 @@ class Binder:
 
     async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
         """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
-        its, change = pod.metadata, partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
+        its = pod.metadata
+        change = partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
         self._recorder.record(pod, "Warning", "FailedScheduling", message)
         try:
             await self._objects.mutate(

@@ -88,8 +88,10 @@ class Tally:
     """How many of the pods of one query each domain has."""
 
     def __init__(self, nodes: Nodes, query: Query, key: str, within: NodeSet) -> None:
-        self.query, self.key = query, key
-        self._nodes, self._within = nodes, within
+        self.query = query
+        self.key = key
+        self._nodes = nodes
+        self._within = within
         self.crowds: dict[_Crowd, None] = {}
         # The crowds that may answer the query, and are not counted yet.
         self.unread: list[_Crowd] = []
@@ -265,7 +267,8 @@ class Census:
 
     def is_in(self, shape: PodShape, *scopes: Scope) -> bool:
         """Whether a pod is in all of the scopes."""
-        labels, namespace_labels = dict(shape.labels), self._namespaces.get(shape.namespace, {})
+        labels = dict(shape.labels)
+        namespace_labels = self._namespaces.get(shape.namespace, {})
         return all(scope.has(shape.namespace, labels, namespace_labels) for scope in scopes)
 
     def answers(self, shape: PodShape, query: Query) -> bool:

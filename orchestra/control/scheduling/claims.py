@@ -117,7 +117,8 @@ class PodClaims:
 
     def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
         wishes = [self._wish(needs, claim) for claim in claims]
-        served, roomy = set(), set()
+        served = set()
+        roomy = set()
         for node in self._view.nodes.values():
             if (to_make := _to_make(wishes, node)) is not None:
                 served.add(node.name)
@@ -128,7 +129,8 @@ class PodClaims:
             needs.nodes.append((frozenset(roomy), NO_SPACE))
 
     def _wish(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_Wish":
-        name, made_by = claim.metadata.name, self._caches.class_of(claim)
+        name = claim.metadata.name
+        made_by = self._caches.class_of(claim)
         offered = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
         if made_by is None or (why := matching.why_not_provisioned(claim, made_by)):
             if made_by is not None and not offered:

@@ -111,9 +111,8 @@ class Cycle:
         if shape.affinity is not None and (name := pinned_node(shape.affinity)):
             # Each pod of a DaemonSet has an affinity of its own, and must not cost a pass over all nodes.
             classes: dict[str | None, NodeSet] = {affinity.REFUSAL: nodes.all}
-            if (node := nodes.by_name.get(name)) is not None and (
-                why := _unsuited(shape, node)
-            ) not in classes:
+            node = nodes.by_name.get(name)
+            if node is not None and (why := _unsuited(shape, node)) not in classes:
                 classes = {affinity.REFUSAL: nodes.all ^ node.bit, why: node.bit}
         else:
             needs = shape.isolation, shape.needs_pod_network, shape.policy
@@ -133,7 +132,8 @@ class Cycle:
         return [bar for plugin in FILTERS_OF_NEIGHBOURS for bar in plugin.bars(self.view, shape) if bar.nodes]
 
     def _candidates(self, shape: PodShape) -> Candidates:
-        nodes, room = self._classes(shape).get(None, 0), self._rooms.of(shape)
+        nodes = self._classes(shape).get(None, 0)
+        room = self._rooms.of(shape)
         for bar in self.bars(shape) if nodes else ():
             nodes &= ~bar.nodes
         return Candidates(self.view, shape, nodes & ~room.full if room.full else nodes, room.find)
@@ -176,7 +176,8 @@ class Cycle:
         found = []
         for bar in self.bars(shape):
             if bar.nodes & node.bit:
-                tally, domain = bar.tally, node.labels.get(bar.key)
+                tally = bar.tally
+                domain = node.labels.get(bar.key)
                 if tally is None or not tally.count_at(node):
                     found.append(Obstacle(bar, domain, 0, ()))
                     continue

@@ -52,7 +52,8 @@ def _describe(message: Any, file: FileDescriptorProto) -> None:
 
 
 def _excerpt_type() -> Any:
-    file, pool = FileDescriptorProto(name="excerpts"), descriptor_pool.DescriptorPool()
+    file = FileDescriptorProto(name="excerpts")
+    pool = descriptor_pool.DescriptorPool()
     _describe(core.Pod.DESCRIPTOR, file)
     pool.Add(file)
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Pod"))

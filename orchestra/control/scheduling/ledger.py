@@ -27,7 +27,8 @@ class Ledger:
 
     def __init__(self, informers: Informers, clock: Clock, wake: Callable[[], None]) -> None:
         self._pods, self._nodes, self._namespaces = map(informers.of, (POD, NODE, NAMESPACE))
-        self._clock, self._wake = clock, wake
+        self._clock = clock
+        self._wake = wake
         # The objects whose changes are not entered yet, by the number of their kind, namespace and name.
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
         self.view = ClusterView()
@@ -125,7 +126,8 @@ class Ledger:
         uid = pod.metadata.uid
         if uid not in self.assumed or self.view.node_of(uid) != pod.spec.nodeName:
             return False
-        placed, is_ending = self.view.placed_shape(uid), pod.metadata.HasField("deletionTimestamp")
+        placed = self.view.placed_shape(uid)
+        is_ending = pod.metadata.HasField("deletionTimestamp")
         return placed is not None and placed.labels == labels_of(pod) and not is_ending
 
     def _count_failure(self, pod: core.Pod) -> None:

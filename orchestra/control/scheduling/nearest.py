@@ -27,7 +27,9 @@ class NearestNodes:
     """An actor beside the scheduler. A pod gets one event each time that the scheduler's message changes."""
 
     def __init__(self, pods: Informer, recorder: Recorder, cycle: Callable[[], Cycle]) -> None:
-        self._pods, self._recorder, self._cycle = pods, recorder, cycle
+        self._pods = pods
+        self._recorder = recorder
+        self._cycle = cycle
         # The shapes of the pods that wait for an event, by namespace, name and uid.
         self._waiting: dict[tuple[str, str, str], PodShape] = {}
         self._wake = asyncio.Event()
@@ -46,7 +48,8 @@ class NearestNodes:
             await asyncio.sleep(DELAY_SECONDS)
             texts: dict[PodShape, str] = {}
             for namespace, name, uid in batch:
-                shape, pod = self._waiting.pop((namespace, name, uid)), self._pods.get(namespace, name)
+                shape = self._waiting.pop((namespace, name, uid))
+                pod = self._pods.get(namespace, name)
                 if pod is None or pod.metadata.uid != uid or not unplaced_message(pod):
                     continue
                 if shape not in texts:

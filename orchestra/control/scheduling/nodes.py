@@ -110,11 +110,10 @@ class NodeView:
     @property
     def free_percent(self) -> int:
         """The mean of the free shares of cpu and memory."""
-        cpu, memory = self.allocatable.get("cpu") or 1, self.allocatable.get("memory") or 1
-        free_cpu, free_memory = (
-            max(0, cpu - self.scored_cpu_millis),
-            max(0, memory - self.scored_memory_bytes),
-        )
+        cpu = self.allocatable.get("cpu") or 1
+        memory = self.allocatable.get("memory") or 1
+        free_cpu = max(0, cpu - self.scored_cpu_millis)
+        free_memory = max(0, memory - self.scored_memory_bytes)
         return 50 * (free_cpu * memory + free_memory * cpu) // (cpu * memory)
 
 
@@ -190,7 +189,8 @@ class Nodes:
         depends on. It is called once for each node, and later only for nodes that have changed.
         Raises: Paused.
         """
-        division, position = self._divisions.get(key), self._changes.position
+        division = self._divisions.get(key)
+        position = self._changes.position
         if division is not None:
             self._divisions.move_to_end(key)
             if division.position == position and not division.due:
@@ -201,7 +201,8 @@ class Nodes:
             if len(self._divisions) > DIVISIONS_KEPT:
                 self._divisions.popitem(last=False)
         division.position = position
-        classes, values = division.classes, division.values
+        classes = division.classes
+        values = division.values
         values += [_ABSENT] * (len(self.by_number) - len(values))
         division.due += reversed(range(len(values))) if changed is None else changed
         while division.due:

@@ -30,7 +30,8 @@ def matters(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bo
 
 
 def _has_new_standing(old: core.Pod, new: core.Pod) -> bool:
-    before, after = old.metadata, new.metadata
+    before = old.metadata
+    after = new.metadata
     return (
         before.uid != after.uid
         or before.ownerReferences != after.ownerReferences
@@ -63,6 +64,8 @@ def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod
         pod.status.nominatedNodeName = nominated
     if condition.status != "False":
         condition.lastTransitionTime.CopyFrom(time_from_ns(wall_ns))
-    condition.status, condition.reason, condition.message = "False", "Unschedulable", message
+    condition.status = "False"
+    condition.reason = "Unschedulable"
+    condition.message = message
     condition.observedGeneration = pod.metadata.generation
     return True

@@ -112,10 +112,8 @@ def _on_node(
 
     Occupants that the pod has a required affinity to are never taken off.
     """
-    view, wanted = (
-        cycle.view,
-        [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0],
-    )
+    view = cycle.view
+    wanted = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
     queries = [bar.tally.query for bar in cycle.bars(shape) if bar.tally and bar.nodes & node.bit]
     if not all(any(view.census.answers(each.shape, query) for each in occupants) for query in queries):
         return None

@@ -61,13 +61,16 @@ class Preemptor:
 
     def plan(self, ledger: Ledger, pod: core.Pod, shape: PodShape) -> Preemption | None:
         """Returns a preemption that makes room for a pod that fits nowhere, or None. Raises: Paused."""
-        view, priority = ledger.view, pod.spec.priority
+        view = ledger.view
+        priority = pod.spec.priority
         if not self.may_preempt(pod):
             return None
         if self._searched != (view, view.version):
             if self._searched is not None and self._searched[0] is not view:
                 self._hopeless.clear()
-            self._searched, self._in_vain, self._paused = (view, view.version), set(), None
+            self._searched = (view, view.version)
+            self._in_vain = set()
+            self._paused = None
         if (search := (priority, view.census.as_filtered(shape))) in self._in_vain:
             return None
         asking = pod.metadata.uid, pod.metadata.resourceVersion
@@ -110,7 +113,8 @@ class Preemptor:
         node: str,
     ) -> list[Occupant]:
         """Returns a node's pods of a lower priority. `known` gathers the budgets of pods by their labels."""
-        placed, found = ledger.view.pods_on(node), []
+        placed = ledger.view.pods_on(node)
+        found = []
         keys = [ledger.reserved[uid].split("/", 1) for uid in placed if uid in ledger.reserved]
         unbound = [pod for key in keys if (pod := self._pods.get(*key)) is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):

@@ -56,7 +56,8 @@ class Rebalancer:
         self._informers = informers
         self._recorder = recorder
         self._interval_seconds = interval_seconds
-        self._nodes, self._pods = informers.of(NODE), informers.of(POD)
+        self._nodes = informers.of(NODE)
+        self._pods = informers.of(POD)
         self._last: tuple[Move, int] | None = None
         self._resting_until_ns: dict[str, int] = {}
         # The nodes that have been ready without a break since the last round.
@@ -103,11 +104,13 @@ class Rebalancer:
         return True
 
     async def _plan(self) -> Move | None:
-        of, resting = self._informers.of, self._resting_until_ns
+        of = self._informers.of
+        resting = self._resting_until_ns
         owners = [
             each for kind in OWNER_KINDS for each in of(kind).list() if each.metadata.uid not in resting
         ]
-        budgets, policies = of(POD_DISRUPTION_BUDGET).list(), of(NETWORK_POLICY).list()
+        budgets = of(POD_DISRUPTION_BUDGET).list()
+        policies = of(NETWORK_POLICY).list()
         paused_ns = self._now_ns()
         for move in moves(
             self._nodes.list(),
@@ -127,7 +130,8 @@ class Rebalancer:
 
     async def _evict(self, move: Move) -> None:
         # The cluster has gone on while the plan was made.
-        workload, its = self._workload(move), move.pod.metadata
+        workload = self._workload(move)
+        its = move.pod.metadata
         if workload is None or not workload.can_spare_one or rebooting(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=its.uid))

@@ -30,14 +30,17 @@ class NodeReasons:
 
     def __init__(self, view: ClusterView, judge: Callable[[NodeView], Iterable[str]], units: int) -> None:
         """`judge` returns the reasons of a node, and takes so many `units` of effort."""
-        self._view, self._judge, self._units = view, judge, units
+        self._view = view
+        self._judge = judge
+        self._units = units
         self._nodes: dict[str, NodeSet] = {}
         self._position: int | None = None
         self._due: set[int] = set()
 
     def current(self) -> dict[str, NodeSet]:
         """Returns the nodes of each reason. They may include nodes that are gone. Raises: Paused."""
-        view, numbered = self._view, self._view.numbered
+        view = self._view
+        numbered = self._view.numbered
         changed = None if self._position is None else view.changes.since(self._position)
         self._position = view.changes.position
         if changed is None:
@@ -65,7 +68,8 @@ class Room:
     __slots__ = ("_lacking", "_position", "_shape", "_view", "full")
 
     def __init__(self, view: ClusterView, shape: PodShape) -> None:
-        self._view, self._shape = view, shape
+        self._view = view
+        self._shape = shape
         self._position = view.openings.position
         # The nodes that were found to have no room, and have had no opening since.
         self.full: NodeSet = 0

@@ -61,7 +61,8 @@ class Scheduler:
     """One actor. Its view follows the caches before it starts, and is made again after a crash."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, clock: Clock) -> None:
-        self._objects, self._informers = objects, informers
+        self._objects = objects
+        self._informers = informers
         self._pods = informers.of(POD)
         self._nodes = informers.of(NODE)
         self._namespaces = informers.of(NAMESPACE)
@@ -202,12 +203,15 @@ class Scheduler:
 
     async def _schedule(self) -> bool:
         """Schedules up to BATCH pods. Returns False if none was due."""
-        ledger, began_ns = self._ledger, self._clock.monotonic_ns()
+        ledger = self._ledger
+        began_ns = self._clock.monotonic_ns()
         ledger.view.expire_failures(began_ns)
         writes: list[_Write] = []
-        is_due, spent_ns = False, 0
+        is_due = False
+        spent_ns = 0
         while len(writes) < BATCH and (key := self._queue.pop(began_ns)) is not None:
-            is_due, (namespace, name) = True, key.split("/", 1)
+            is_due = True
+            (namespace, name) = key.split("/", 1)
             if (POD.number, namespace, name) in ledger.dirty:
                 # The ledger has to learn first what has become of the pod.
                 self._queue.put_back(key)
@@ -229,7 +233,8 @@ class Scheduler:
 
     def _decide(self, key: str, pod: core.Pod, writes: list[_Write]) -> bool:
         """Decides on a pod, and adds its writes. Returns whether the round may go on. Raises: Paused."""
-        ledger, uid = self._ledger, self._ledger.uids[key]
+        ledger = self._ledger
+        uid = self._ledger.uids[key]
         node, needs, preemption, refused = self._place(key, uid, pod)
         if (following := ledger.waiting.tried(key)) is not None:
             self._queue.retry(following)
@@ -265,13 +270,18 @@ class Scheduler:
 
         With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
         """
-        ledger, view, cycle = self._ledger, self._ledger.view, self._ledger.cycle
-        shape, policy = shape_of(pod), self.selections.first_of(pod)
+        ledger = self._ledger
+        view = self._ledger.view
+        cycle = self._ledger.cycle
+        shape = shape_of(pod)
+        policy = self.selections.first_of(pod)
         if before := view.node_of(uid) or ledger.earlier.get(uid):
             ledger.earlier[uid] = before
         view.release(uid)
         ledger.reserved.pop(uid, None)
-        needs, node, preemption = self._claims.needs(pod), None, None
+        needs = self._claims.needs(pod)
+        node = None
+        preemption = None
         refused = None
         if not needs.obstacle:
             limited = shape
@@ -284,7 +294,8 @@ class Scheduler:
                     node = earlier.name
                 else:
                     decision = cycle.choose(limited)
-                    node, needs.obstacle = decision.node, "" if decision.node else decision.message
+                    node = decision.node
+                    needs.obstacle = "" if decision.node else decision.message
                 if node is None:
                     preemption = self._preemptor.plan(ledger, pod, limited)
             if node is None:

@@ -14,11 +14,14 @@ from orchestra.control.scheduling.plugins.contract import Candidates
 
 def _ladders(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
     """Returns the weighted levels, the highest first, of each score that tells any candidates apart."""
-    everything, ladders = candidates.nodes, []
-    is_single, is_all = not everything & (everything - 1), everything == candidates.view.numbered.all
+    everything = candidates.nodes
+    ladders = []
+    is_single = not everything & (everything - 1)
+    is_all = everything == candidates.view.numbered.all
     for plugin, weight in () if is_single else SCORES:
         if levels := plugin.levels(candidates):
-            ladder, rest = [], everything
+            ladder = []
+            rest = everything
             for score, nodes in levels.items():
                 if both := nodes if is_all else nodes & everything:
                     ladder.append((score * weight, both))
@@ -37,7 +40,8 @@ class Search:
     __slots__ = ("_best", "_candidates", "_ceilings", "_ladders", "_start", "node", "tied")
 
     def __init__(self, candidates: Candidates, start: int = 0, *, finds_ties: bool = False) -> None:
-        self._candidates, self._start = candidates, start
+        self._candidates = candidates
+        self._start = start
         self._ladders = _ladders(candidates)
         # For each depth, the most that the remaining scores can add. One more lets a tie pass as better.
         highest = [each[0][0] for each in reversed(self._ladders)]
@@ -53,7 +57,8 @@ class Search:
         if depth == len(self._ladders):
             if (node := self._candidates.find(among, self._start)) is not None:
                 self.tied = self.tied | among if total == self._best else among
-                self.node, self._best = node, total
+                self.node = node
+                self._best = total
             return
         ceiling = total + self._ceilings[depth + 1]
         for score, nodes in self._ladders[depth]:

@@ -146,7 +146,9 @@ def _remembered(excerpt: bytes, policy: str) -> PodShape:
 
 def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
     """Returns what `shape_of` does, without its cache. It may read only what an excerpt keeps."""
-    requests, spec, metadata = requests_of(pod), pod.spec, pod.metadata
+    requests = requests_of(pod)
+    spec = pod.spec
+    metadata = pod.metadata
     owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
     if pod.status.qosClass not in ("", "BestEffort"):

@@ -25,8 +25,10 @@ def why_unplaced(
     The rules of affinity and spread are checked only with the cycle of the whole `cluster`.
     """
     staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
-    uids, priority = {pod.metadata.uid for pod in pods}, min(map(_preempts_below, staying), default=0)
-    view, name = ClusterView(), node.metadata.name
+    uids = {pod.metadata.uid for pod in pods}
+    priority = min(map(_preempts_below, staying), default=0)
+    view = ClusterView()
+    name = node.metadata.name
     view.set_node(node)
     for pod in present:
         if (
@@ -44,7 +46,8 @@ def why_unplaced(
 
 
 def _why_barred(cycle: Cycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str) -> str:
-    view, target = cycle.view, cycle.view.nodes[name]
+    view = cycle.view
+    target = cycle.view.nodes[name]
     placed = [(view.node_of(pod.metadata.uid), view.placed_shape(pod.metadata.uid)) for pod in pods]
     with (
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),

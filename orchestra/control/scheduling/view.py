@@ -45,7 +45,8 @@ class ClusterView:
         name = node.metadata.name
         is_new = name not in self.nodes
         view = self.numbered.add(name) if is_new else self.nodes[name]
-        taints, changes_domains = view.taints, is_new or view.labels != dict(node.metadata.labels)
+        taints = view.taints
+        changes_domains = is_new or view.labels != dict(node.metadata.labels)
         moving = self.pods_on(name).values() if changes_domains else ()
         for shape in () if is_new else moving:
             self.count(view, shape, -1)
@@ -159,7 +160,8 @@ class ClusterView:
         self.changes.record(node.number)
         if is_opening:
             self.openings.record(node.number)
-        before, after = self._free_of.get(node.name), node.free_percent
+        before = self._free_of.get(node.name)
+        after = node.free_percent
         if before != after:
             if before is not None:
                 toggle(self.free, before, node.bit)

@@ -40,7 +40,8 @@ class WaitingPods:
     """
 
     def __init__(self, cycle: Cycle, now_ns: Callable[[], int]) -> None:
-        self._cycle, self._now_ns = cycle, now_ns
+        self._cycle = cycle
+        self._now_ns = now_ns
         self._groups: dict[PodShape, _Group] = {}
         self._group_of: dict[str, _Group] = {}
         # The groups that the rules of affinity and spread hold back. Any placed pod may help them.
@@ -49,7 +50,8 @@ class WaitingPods:
         self._due: dict[_Group, None] = {}
         # For each pod that has been given up and not tried yet, its group.
         self._ahead: dict[str, _Group] = {}
-        self._version, self._openings = cycle.view.version, cycle.view.openings.position
+        self._version = cycle.view.version
+        self._openings = cycle.view.openings.position
         # How long the present pass over groups has taken, and when the next may begin.
         self._spent_ns = self._rest_until_ns = 0
 
@@ -80,7 +82,8 @@ class WaitingPods:
     def remove(self, key: str) -> None:
         """Removes a pod that needs no node any more."""
         self._leave(key)
-        if (group := self._ahead.pop(key, None)) is not None and group.pods:
+        group = self._ahead.pop(key, None)
+        if group is not None and group.pods:
             self._due[group] = None
 
     def tried(self, key: str) -> str | None:
@@ -96,19 +99,23 @@ class WaitingPods:
     def nodes_changed(self) -> None:
         """Notes that a node has come, gone or changed, so that the pods' messages may be out of date."""
         for group in self._groups.values():
-            group.is_outdated, self._due[group] = True, None
+            group.is_outdated = True
+            self._due[group] = None
 
     def helped(self) -> Iterator[tuple[str, bool]]:
         """Yields the pods to try again, each with whether it fits now. The others have new reasons."""
-        view, began_ns = self._cycle.view, self._now_ns()
+        view = self._cycle.view
+        began_ns = self._now_ns()
         if self._version != view.version and not self._spent_ns and began_ns >= self._rest_until_ns:
             for group in self._barred if self._openings == view.openings.position else self._groups.values():
                 self._due[group] = None
-            self._version, self._openings = view.version, view.openings.position
+            self._version = view.version
+            self._openings = view.openings.position
         for group in list(self._due):
             del self._due[group]
             yield from self._check(group)
-            if (spent_ns := self._now_ns() - began_ns) > SLICE_NS and self._due:
+            spent_ns = self._now_ns() - began_ns
+            if spent_ns > SLICE_NS and self._due:
                 self._spent_ns += spent_ns
                 return
         if self._spent_ns:

@@ -34,7 +34,8 @@ def checked_here(obj: ApiObject) -> ApiObject:
 
 async def admitted(reading: Reading, draft: core.Pod, *, may_write: bool) -> tuple[core.Pod, str]:
     """Returns a new pod as it would be stored, and why admission refuses it or "". Raises: Invalid."""
-    its, refusal = draft.metadata, ""
+    its = draft.metadata
+    refusal = ""
     pod = core.Pod(
         spec=draft.spec, metadata=meta.ObjectMeta(namespace=its.namespace, generateName=f"{its.name}-")
     )
@@ -64,7 +65,8 @@ async def admitted(reading: Reading, draft: core.Pod, *, may_write: bool) -> tup
 
 async def _needs_manifest(reading: Reading, pod: core.Pod) -> str:
     """Says which object of the manifests admission would need, although it is not applied yet, or ""."""
-    spec, namespace = pod.spec, pod.metadata.namespace
+    spec = pod.spec
+    namespace = pod.metadata.namespace
     named = {
         kinds.NAMESPACE: namespace,
         kinds.PRIORITY_CLASS: spec.priorityClassName,
@@ -72,7 +74,8 @@ async def _needs_manifest(reading: Reading, pod: core.Pod) -> str:
         kinds.SERVICE_ACCOUNT: spec.serviceAccountName,
     }
     for obj in reading.manifests:
-        kind, its = kind_of(obj), obj.metadata
+        kind = kind_of(obj)
+        its = obj.metadata
         applies = kind is kinds.LIMIT_RANGE or (kind is kinds.PRIORITY_CLASS and obj.globalDefault)
         if (applies or named.get(kind) == its.name) and its.namespace in ("", namespace):
             stored = {each.metadata.name for each in await reading.stored(kind, its.namespace)}

@@ -90,7 +90,8 @@ async def ask(
 
 def _selector(subject: Subject) -> str:
     """Returns the label selector of a workload whose running pods are worth measuring, or ""."""
-    source, running = subject.source, len(subject.placed) + len(subject.outdated)
+    source = subject.source
+    running = len(subject.placed) + len(subject.outdated)
     if kind_of(source) is POD or not 0 < running <= _MEASURED_MAX:
         return ""
     return strategy_of(kind_of(source)).pod_selector(source) or ""

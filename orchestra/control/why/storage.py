@@ -112,7 +112,8 @@ class ListedStorage(VolumeCaches):
                     made = storage.PersistentVolumeClaim(
                         spec=volume.volumeSource.ephemeral.volumeClaimTemplate.spec
                     )
-                    made.metadata.namespace, made.metadata.name = pod.metadata.namespace, name
+                    made.metadata.namespace = pod.metadata.namespace
+                    made.metadata.name = name
                     made.metadata.ownerReferences.add(uid=pod.metadata.uid, controller=True)
                     if self.claims.get(*_key(made)) is None or is_draft(pod):
                         changes.enter_context(self._changed(self._admitted(made)))
@@ -122,7 +123,8 @@ class ListedStorage(VolumeCaches):
     def _changed(
         self, obj: ApiObject, edit: Callable[[ApiObject], None] = lambda obj: None
     ) -> Iterator[None]:
-        listed, changed = self.of(kind_of(obj)), copy_of(obj)
+        listed = self.of(kind_of(obj))
+        changed = copy_of(obj)
         before = listed.get(*_key(obj))
         edit(changed)
         listed.put(_key(obj), changed)

@@ -41,7 +41,8 @@ class Subjects:
     """Makes subjects from one reading. Only with `may_write` does it send dry runs."""
 
     def __init__(self, reading: Reading, *, may_write: bool) -> None:
-        self._reading, self._may_write = reading, may_write
+        self._reading = reading
+        self._may_write = may_write
 
     async def of(self, obj: ApiObject, file: str = "") -> Subject:
         """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
@@ -65,7 +66,8 @@ class Subjects:
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
     async def _is_autoscaled(self, subject: Subject) -> bool:
-        kind, its = kind_of(subject.source), subject.source.metadata
+        kind = kind_of(subject.source)
+        its = subject.source.metadata
         if not kind.scalable or not subject.waiting:
             return False
         autoscalers = await self._reading.written(kinds.HORIZONTAL_POD_AUTOSCALER, its.namespace)
@@ -73,11 +75,13 @@ class Subjects:
         return any((each.kind, each.name) == (kind.kind, its.name) for each in targets)
 
     async def _of_pod(self, pod: core.Pod, *, alone: bool) -> Subject:
-        top, uid = pod, pod.metadata.uid
+        top = pod
+        uid = pod.metadata.uid
         with suppress(NotFound, Forbidden):
             # A pod has at most two controllers above it: a ReplicaSet, and its Deployment.
             for _ in range(0 if alone else 2):
-                if (owner := owner_of(top)) and owner.kind in _BY_KIND:
+                owner = owner_of(top)
+                if owner and owner.kind in _BY_KIND:
                     top = await self._reading.session.client.get(
                         _BY_KIND[owner.kind], owner.namespace, owner.name
                     )
@@ -147,7 +151,8 @@ class Subjects:
 
     async def _by_revision(self, obj: ApiObject, subject: Subject) -> tuple[Subject, str]:
         """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
-        pods, revision = await self._owned([obj], obj.metadata.namespace), "new"
+        pods = await self._owned([obj], obj.metadata.namespace)
+        revision = "new"
         if not pods or not subject.rolls:
             return _with_pods(subject, pods), revision
         try:
@@ -185,7 +190,8 @@ class Subjects:
         daemon = Daemon(obj, "")
         subject = Subject(obj, order=Order.BY_NODE, unavailable=int(not daemon.surges), rolls=daemon.rolls)
         subject, revision = await self._by_revision(obj, subject)
-        daemon, served = Daemon(obj, revision), {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
+        daemon = Daemon(obj, revision)
+        served = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
         nodes = [
             node.metadata.name for node in await self._reading.stored(kinds.NODE) if daemon.may_start_on(node)
         ]

@@ -19,7 +19,8 @@ def nearest_of(answer: Answer) -> str:
 def advice_of(answer: Answer, advice: Advice, namespace: str) -> tuple[str, list[str]]:
     """Returns the sentences of an advice, and its commands."""
     commands, by_hand = commands_of(answer.subject, advice.changes, namespace)
-    outcome, replicas = advice.outcome, answer.subject.replicas
+    outcome = advice.outcome
+    replicas = answer.subject.replicas
     if replicas == 1:
         then = f"the pod fits on {outcome.placements[0].node}"
     elif outcome.stuck is None:

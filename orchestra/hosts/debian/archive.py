@@ -49,11 +49,13 @@ class Archive:
         return await asyncio.to_thread(packages.with_libraries, names, lists)
 
     async def _list(self, url: str, suite: str, arch: str, place: Workplace) -> bytes:
-        where, folder = f"{url}/dists/{suite}/InRelease", f"main/binary-{arch}"
+        where = f"{url}/dists/{suite}/InRelease"
+        folder = f"main/binary-{arch}"
         release = signed_text(await _get(where, _RELEASE_BYTES_MAX), self.keys)
         if release is None or packages.field(release, "Codename") != suite:
             raise OrchestraError(f"{_shown(where)} lacks Debian's signature for {suite}")
-        until, now = packages.field(release, "Valid-Until"), datetime.now(UTC)
+        until = packages.field(release, "Valid-Until")
+        now = datetime.now(UTC)
         if until and parsedate_to_datetime(until) < now:
             place.say(f"warning: {_shown(where)} has expired, so HAProxy may lack security fixes")
         listed = re.search(rf"^ ([0-9a-f]{{64}}) +(\d+) {folder}/Packages\.xz$", release, re.MULTILINE)
@@ -72,7 +74,8 @@ async def download(urls: Sequence[str], size: int, sha256: str, place: Workplace
 
     Raises: OrchestraError, OSError.
     """
-    cached, failures = place.cached("debian", sha256), []
+    cached = place.cached("debian", sha256)
+    failures = []
     with contextlib.suppress(FileNotFoundError):
         if hashlib.sha256(content := cached.read_bytes()).hexdigest() == sha256:
             return content

@@ -68,7 +68,8 @@ async def newest_haproxy(arch: str, place: Workplace, archive: Archive) -> Packe
     """
     if arch not in ARCHITECTURES:
         raise OrchestraError(f"Orchestra brings none for {arch}")
-    known, path = cached_haproxy(arch, place, archive), _path(arch, place, archive)
+    known = cached_haproxy(arch, place, archive)
+    path = _path(arch, place, archive)
     if known and 0 <= time.time() - path.stat().st_mtime < _FRESH_S:
         return known
     if not known:
@@ -114,7 +115,8 @@ def _pack(contents: bytes, debs: Mapping[str, bytes], archive: Path) -> None:
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
         for name, content in ((_CONTENTS, contents), (PROGRAM, _SCRIPT), *_files(debs)):
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mtime = len(content), 1
+            entry.size = len(content)
+            entry.mtime = 1
             entry.mode = 0o644 if name.startswith("licenses/") else 0o755
             tar.addfile(entry, io.BytesIO(content))
 

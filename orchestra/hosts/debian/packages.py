@@ -73,7 +73,8 @@ def _package(name: str, paragraph: str, archive: str) -> Package:
 
 def with_libraries(names: Sequence[str], lists: Mapping[str, bytes]) -> list[Package]:
     """Returns the named packages, and then the libraries that they need. Raises: OrchestraError."""
-    found, seen = [], list(names)
+    found = []
+    seen = list(names)
     for name in seen:
         package = newest(name, lists)
         if package is None and name in names:
@@ -96,7 +97,8 @@ def files_of(deb: bytes, is_wanted: Callable[[str], object]) -> Iterator[tuple[s
     while not deb.startswith(b"data.tar", at):
         size = int(deb[at + 48 : at + 58])
         at += 60 + size + size % 2
-    contents, links = {}, {}
+    contents = {}
+    links = {}
     with tarfile.open(fileobj=io.BytesIO(deb[at + 60 :]), mode="r|*") as tar:
         for entry in tar:
             if not is_wanted(path := entry.name.removeprefix("./")):

@@ -73,9 +73,11 @@ def _packets(data: bytes) -> Iterator[bytes]:
             start = 1 + (1 << (data[0] & 3))
             size = int.from_bytes(data[1:start])
         elif data[1] < 192:
-            start, size = 2, data[1]
+            start = 2
+            size = data[1]
         else:
-            start, size = 3, (data[1] - 192 << 8) + data[2] + 192
+            start = 3
+            size = (data[1] - 192 << 8) + data[2] + 192
         yield data[start : start + size]
         data = data[start + size :]
 

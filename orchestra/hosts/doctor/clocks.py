@@ -41,7 +41,8 @@ def apart(facts: Facts, other: Offset, whose: str, is_master: bool) -> Iterator[
 
     `whose` names the other clock in the message.
     """
-    ahead, behind = facts.clock.least - other.most, other.least - facts.clock.most
+    ahead = facts.clock.least - other.most
+    behind = other.least - facts.clock.most
     seconds = max(ahead, behind)
     if seconds > (_MASTER_SECONDS_MAX if is_master else _OTHER_SECONDS_MAX):
         way = "ahead of" if ahead > 0 else "behind"

@@ -112,7 +112,8 @@ def _facts(lines: Mapping[str, list[str]], asked: float, answered: float) -> Fac
     version, python = max(
         ((_version(line), line.partition(" ")[2]) for line in lines["python"]), default=((), "")
     )
-    clock, libc = int(one("clock")), one("libc").lower()
+    clock = int(one("clock"))
+    libc = one("libc").lower()
     return Facts(
         hostname=" ".join(hostname),
         machine_id=one("machine_id"),

@@ -75,7 +75,8 @@ def opening(firewalls: Iterable[Firewall], port: Port) -> str:
     own = next((each for each in firewalls if each.hook == "input"), None)
     if own is None:
         return f"open {port} in the hosts' firewalls, and in any router or security group between them"
-    protocol, number = port.protocol, port.number
+    protocol = port.protocol
+    number = port.number
     command = {
         "ufw": f"ufw allow {number}/{protocol}",
         "firewalld": f"firewall-cmd --permanent --add-port={number}/{protocol}; firewall-cmd --reload",

@@ -86,7 +86,8 @@ def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator
     for path in blocked:
         sources[path.target, path.port].append(peers[path.source])
     for (at, port), callers in sources.items():
-        peer, names = peers[at], some([each.name for each in callers])
+        peer = peers[at]
+        names = some([each.name for each in callers])
         problem = f"{names} cannot reach {port} at {peer.address}, which {port.use} needs"
         is_fatal = port != TUNNEL or any(_needs_tunnel(peer, each) for each in callers)
         if not is_fatal:

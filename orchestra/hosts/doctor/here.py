@@ -53,7 +53,9 @@ def user_findings(purpose: Purpose) -> list[Finding]:
     """Returns what an agent would lack if this process's user ran it. An installed agent is root's."""
     if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(Layout(AGENT).config.parent):
         return []
-    found, why_no_ids, why_no_network = [], rootless.why_no_ids(), rootless.why_no_network()
+    found = []
+    why_no_ids = rootless.why_no_ids()
+    why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
         # The first sentence names all packages.
         why_no_network = ""
@@ -95,7 +97,8 @@ def _running() -> dict[str, dict[str, str]]:
         except OSError:
             # It has ended, or is hidden from this user.
             continue
-        if (role := _ROLE.search(line)) and not _is_in_container(process):
+        role = _ROLE.search(line)
+        if role and not _is_in_container(process):
             found[role[1]] = dict(_FLAG.findall(line))
     return found
 
@@ -110,7 +113,8 @@ def _is_in_container(process: Path) -> bool:
 
 def own_purpose() -> tuple[Purpose, list[Finding]]:
     """The roles that run or are configured here, and the faults of that set-up."""
-    running, found = _running(), []
+    running = _running()
+    found = []
     flags: dict[str, Mapping[str, object]] = dict(running)
     for role in ROLES:
         path = Layout(role).config

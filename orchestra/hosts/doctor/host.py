@@ -119,7 +119,8 @@ def unwritable(disk: Disk, needed_bytes: int) -> Finding | None:
 
     The finding names the disk and not a folder, so folders on one disk give equal findings.
     """
-    named, mount = f"the disk at {disk.mount}", shlex.quote(disk.mount)
+    named = f"the disk at {disk.mount}"
+    mount = shlex.quote(disk.mount)
     if "ro" in disk.options:
         remedy = f"look for disk errors in `dmesg`; if there are none: `mount -o remount,rw {mount}`"
         return Finding(f"{named} is read-only", remedy, True)

@@ -55,7 +55,8 @@ def listen(token: str, ports: Any) -> Any:
 
 
 def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -> None:
-    has_heard, end = False, time.monotonic() + _LIFE_SECONDS
+    has_heard = False
+    end = time.monotonic() + _LIFE_SECONDS
     watched = [each for each in sockets if each.type == socket.SOCK_DGRAM] + [control]
     while time.monotonic() < end:
         for ready in select.select(watched, [], [], 1)[0]:

@@ -49,7 +49,8 @@ class Changes:
 
         If a host is not healthy with the new release, the hosts upgraded before it are rolled back too.
         """
-        fleet, done = self.fleet, list[tuple[Remote, str]]()
+        fleet = self.fleet
+        done = list[tuple[Remote, str]]()
         for remote in await fleet.in_turn(targets):
             former = remote.installed.fallback or remote.installed.release
             if await fleet.one(remote, partial(self.apply, release=targets[remote])):
@@ -63,8 +64,10 @@ class Changes:
 
     async def apply(self, remote: Remote, release: str = "", settings: Mapping[str, Settings] = {}) -> None:
         """Restarts a host's services with another release or settings, and rolls back if it is unhealthy."""
-        control, before = self.fleet.control, remote.installed
-        former, release = before.fallback or before.release, release or before.release
+        control = self.fleet.control
+        before = remote.installed
+        former = before.fallback or before.release
+        release = release or before.release
         async with control.drained(remote, force=self.force) if self.drain else nullcontext():
             if MASTER in before.roles:
                 await control.check_may_stop(remote.name)
@@ -130,7 +133,8 @@ class Changes:
                 return
 
     async def _reboot(self, remote: Remote) -> None:
-        control, ready = self.fleet.control, await self._ready_pods(remote)
+        control = self.fleet.control
+        ready = await self._ready_pods(remote)
         async with control.drained(remote, force=self.force):
             await control.check_may_stop(remote.name)
             await remote.reboot()

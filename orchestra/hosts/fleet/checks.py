@@ -91,7 +91,8 @@ class _Trial:
     """Finds blocked ports by sending real packets between the hosts, with at most three commands on each."""
 
     def __init__(self, candidates: Sequence[Candidate], peers: Sequence[Peer]) -> None:
-        self._candidates, self._peers = candidates, peers
+        self._candidates = candidates
+        self._peers = peers
         self._token = f"orchestra-probe-{secrets.token_hex(8)}"
         self._listening: dict[int, list[Port]] = {}
         self._outcomes: dict[Path, str] = {}

@@ -149,7 +149,8 @@ class Control:
     async def others(self) -> dict[str, Other]:
         """Returns the cluster's masters and nodes that are not among the fleet's hosts, by name."""
         nodes = {node.metadata.name: node for node in await self.objects("nodes")}
-        members, names = await self.members(), {each.name for each in self._remotes}
+        members = await self.members()
+        names = {each.name for each in self._remotes}
         return {
             name: Other(members.get(name), nodes.get(name)) for name in sorted({*members, *nodes} - names)
         }

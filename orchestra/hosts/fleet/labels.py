@@ -41,7 +41,8 @@ def label_patch(host: Host, node: core.Node, *, prune: bool) -> dict[str, object
 
     prune: whether to remove the labels that a fleet has set earlier and that the host no longer has.
     """
-    wanted, labels = restricted_labels(host), node.metadata.labels
+    wanted = restricted_labels(host)
+    labels = node.metadata.labels
     recorded = set(filter(None, node.metadata.annotations.get(ANNOTATION, "").split(",")))
     managed = set(wanted) if prune else recorded | set(wanted)
     changes: dict[str, str | None] = dict.fromkeys(sorted(recorded - managed))

@@ -187,7 +187,8 @@ class Launch:
         await self.fleet.control.until_in_cluster(remote.name, MASTER)
 
     async def _join(self, role: str, remote: Remote) -> None:
-        control, settings = self.fleet.control, remote.wanted(role)
+        control = self.fleet.control
+        settings = remote.wanted(role)
         if role not in remote.installed.settings:
             await self._free_name(remote.name, role)
         string = await control.ask(

@@ -75,7 +75,8 @@ def key_of(host: Host) -> tuple[str, int]:
 
 def keyed(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
     """Returns hosts by their keys. Those with equal keys are told apart by their order."""
-    found, counts = {}, Counter[tuple[str, int]]()
+    found = {}
+    counts = Counter[tuple[str, int]]()
     for host in hosts:
         found[*key_of(host), counts[key_of(host)]] = host
         counts[key_of(host)] += 1
@@ -122,7 +123,8 @@ def assign_roles(asked: Sequence[Collection[str]], masters: int = 0) -> list[fro
 
     Raises: OrchestraError.
     """
-    named, free = sum(MASTER in roles for roles in asked), [n for n, roles in enumerate(asked) if not roles]
+    named = sum(MASTER in roles for roles in asked)
+    free = [n for n, roles in enumerate(asked) if not roles]
     wanted = masters or named or (3 if len(free) >= 3 else 1)
     if not named <= wanted <= named + len(free):
         raise OrchestraError(

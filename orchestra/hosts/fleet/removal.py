@@ -58,7 +58,8 @@ async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool
 async def uninstall(remote: Remote, *, delete_data: bool) -> None:
     """Stops Orchestra and its pods on a host, and deletes what it has made. Raises: OrchestraError."""
     remote.step("uninstalling")
-    shell, folders = remote.shell, []
+    shell = remote.shell
+    folders = []
     for role in reversed(remote.installed.roles):
         folder = str(remote.installed.settings[role].get("data-dir", DATA_DIRS[role]))
         await remote.orchestra("service", "uninstall", role)

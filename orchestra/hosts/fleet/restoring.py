@@ -51,7 +51,8 @@ class Restore:
 
     async def finish(self, fleet: Operation) -> None:
         """Removes the backup's nodes that the fleet does not have, and brings the volumes back."""
-        control, holder = fleet.control, await _holder(fleet)
+        control = fleet.control
+        holder = await _holder(fleet)
         if holder is None or len(fleet.working) < len(fleet.remotes):
             raise OrchestraError("the restore is unfinished: mend what is named above, and run this again")
         names = {each.name for each in fleet.remotes if AGENT in each.installed.roles}

@@ -112,7 +112,8 @@ def reserve_for_masters(data_dir: Path, masters: int) -> Block:
         saved = json.loads(kept.read_text())
         count, number = int(saved["masters"]), int(saved["block"])
     except FileNotFoundError:
-        count, number = int((data_dir / "m1" / "identity.json").exists()), None
+        count = int((data_dir / "m1" / "identity.json").exists())
+        number = None
     except (ValueError, KeyError, TypeError) as error:
         raise OrchestraError(
             f"{kept}: cannot be read ({error}): restore it, or use another directory"

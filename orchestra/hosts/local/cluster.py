@@ -344,7 +344,8 @@ class LocalCluster:
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.process_tags import spawners
 
-        roots, files = [member.pid] if member.pid else [], SpawnerFiles(self.data_dir / member.name)
+        roots = [member.pid] if member.pid else []
+        files = SpawnerFiles(self.data_dir / member.name)
         if roots and os.geteuid() and files.tag.exists():
             roots += spawners(files.node_tag())
         return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 # Where browsers look for NAME.localhost. One node of the cluster listens there.
 _LOOPBACK: Final = "127.0.0.1"
-_DOWNLOAD_S, _ANSWER_S = 60.0, 10.0
+_DOWNLOAD_S = 60.0
+_ANSWER_S = 10.0
 _SHOWN_MAX: Final = 20
 
 
@@ -49,7 +50,8 @@ def local_ingresses(
         )
         if ports and service.spec.selector and not is_named:
             made = networking.Ingress()
-            made.metadata.namespace, made.metadata.name = its.namespace, f"{its.name}.localhost"
+            made.metadata.namespace = its.namespace
+            made.metadata.name = f"{its.name}.localhost"
             made.metadata.labels.update(UP_LABELS)
             made.metadata.ownerReferences.add(apiVersion="v1", kind="Service", name=its.name, uid=its.uid)
             made.spec.ingressClassName = OWN_CLASS
@@ -82,7 +84,10 @@ class Names:
     def __init__(
         self, client: "Client", haproxy: OwnHAProxy, say: Callable[[str], None], *, makes: bool
     ) -> None:
-        self._client, self._haproxy, self._say, self._makes = client, haproxy, say, makes
+        self._client = client
+        self._haproxy = haproxy
+        self._say = say
+        self._makes = makes
 
     async def give(self, services: Sequence[core.Service]) -> list[networking.Ingress]:
         """Gives names to stored Services, and returns the Ingresses that it has made."""

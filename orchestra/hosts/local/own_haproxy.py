@@ -28,7 +28,8 @@ class OwnHAProxy:
     """The HAProxy of one run of `orchestra up`. The agents look for it by themselves until they find it."""
 
     def __init__(self, say: Callable[[str], None], archive: "Archive | None" = None) -> None:
-        self._say, self._archive = say, archive
+        self._say = say
+        self._archive = archive
         self._providing: asyncio.Task[bool] | None = None
         self._is_running = False
         # Whether `run` waits for the cluster's first route.

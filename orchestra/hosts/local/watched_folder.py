@@ -180,7 +180,8 @@ class WatchedFolder:
             "revisionHistoryLimit": 2,
             "template": {"metadata": {"labels": labels}, "spec": pod},
         }
-        self._image, self._state = exact, ""
+        self._image = exact
+        self._state = ""
         try:
             await self._apply("apps/v1", "Deployment", spec)
         except OrchestraError:
@@ -197,7 +198,8 @@ class WatchedFolder:
 
     def _report(self, pods: Mapping[str, ApiObject]) -> bool:
         """Says what becomes of the newest version. It returns False, so that the watch goes on."""
-        runs, state = set(), self._state
+        runs = set()
+        state = self._state
         for pod in pods.values():
             if pod.spec.containers[0].image != self._image or pod.metadata.HasField("deletionTimestamp"):
                 continue

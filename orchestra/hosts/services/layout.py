@@ -24,7 +24,8 @@ class Layout:
     """The files of one role on the machine whose file system begins at `root`."""
 
     def __init__(self, role: str, root: Path = Path("/")) -> None:
-        self.role, self.root = role, root
+        self.role = role
+        self.root = root
         self.name = name = f"orchestra-{role}"
         self.config = root / f"etc/orchestra/{role}.yaml"
         self.unit = root / f"etc/systemd/system/{name}.service"

@@ -15,7 +15,8 @@ class LogFile:
     """Appends to the log. Opens it each time, so that anybody may move or delete it."""
 
     def __init__(self, layout: Layout, file_bytes: int = FILE_BYTES) -> None:
-        self._layout, self._file_bytes = layout, file_bytes
+        self._layout = layout
+        self._file_bytes = file_bytes
         self._lost = 0
 
     def write(self, data: bytes) -> None:

@@ -29,7 +29,8 @@ from orchestra.hosts.services.layout import (
 from orchestra.hosts.services.log_file import LogFile
 from orchestra.hosts.services.state import State, end, identity, load_state
 
-_FIRST_PAUSE_SECONDS, _PAUSE_MAX_SECONDS = 0.25, 10.0
+_FIRST_PAUSE_SECONDS = 0.25
+_PAUSE_MAX_SECONDS = 10.0
 # After a child has run this long, the pause before a restart is reset to the shortest.
 _STEADY_SECONDS = 30.0
 _ABORT_SECONDS = 5.0
@@ -59,7 +60,9 @@ class Supervisor:
     """Runs a master or an agent as its child, and restarts it whenever it ends or hangs, until SIGTERM."""
 
     def __init__(self, layout: Layout, program: str, patience: Patience) -> None:
-        self._layout, self._program, self._patience = layout, program, patience
+        self._layout = layout
+        self._program = program
+        self._patience = patience
         self._log = LogFile(layout)
         self._state = State(supervisor=identity(os.getpid()))
         self._child: subprocess.Popen[bytes] | None = None
@@ -87,7 +90,8 @@ class Supervisor:
         self._layout.state.unlink(missing_ok=True)
 
     def _turn(self) -> None:
-        seconds, began = min(self._left, _TURN_SECONDS), time.monotonic()
+        seconds = min(self._left, _TURN_SECONDS)
+        began = time.monotonic()
         readable = select.select([self._output, self._signals, self._messages.fileno()], [], [], seconds)[0]
         # Time in which the whole machine stood still does not count against the child.
         self._left -= min(time.monotonic() - began, seconds)
@@ -104,7 +108,9 @@ class Supervisor:
             self._ended(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")
 
     def _start(self) -> None:
-        self._started, self._left, self._is_aborted = time.monotonic(), self._patience.start, False
+        self._started = time.monotonic()
+        self._left = self._patience.start
+        self._is_aborted = False
         manager = {
             "NOTIFY_SOCKET": str(self._layout.socket),
             "WATCHDOG_USEC": str(int(self._patience.watchdog * 1e6)),
@@ -141,14 +147,16 @@ class Supervisor:
         self._log.say(f"the {self._layout.role} {fault}: aborting it")
         child.send_signal(signal.SIGABRT)
         child.send_signal(signal.SIGCONT)
-        self._is_aborted, self._left = True, _ABORT_SECONDS
+        self._is_aborted = True
+        self._left = _ABORT_SECONDS
 
     def _hear(self, message: str) -> None:
         if self._child is None or self._is_aborted:
             return
         said = dict(line.partition("=")[::2] for line in message.splitlines())
         if self._is_stopping:
-            if (more_us := said.get("EXTEND_TIMEOUT_USEC", "")).isdecimal():
+            more_us = said.get("EXTEND_TIMEOUT_USEC", "")
+            if more_us.isdecimal():
                 self._left = max(self._left, int(more_us) / 1e6)
         elif self._state.is_ready or said.get("READY") == "1":
             self._left = self._patience.watchdog
@@ -156,7 +164,8 @@ class Supervisor:
 
     def _signalled(self, number: int) -> None:
         if number in (signal.SIGTERM, signal.SIGINT) and not self._is_stopping:
-            self._is_stopping, self._left = True, self._patience.stop
+            self._is_stopping = True
+            self._left = self._patience.stop
             if self._child is not None:
                 self._child.terminate()
                 self._child.send_signal(signal.SIGCONT)
@@ -216,7 +225,8 @@ def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
 
     A supervisor that detaches closes its output as soon as its state file names it.
     """
-    layout, patience = Layout(role, Path(root)), Patience(*map(float, seconds))
+    layout = Layout(role, Path(root))
+    patience = Patience(*map(float, seconds))
     former = load_state(layout.state)
     if former.supervisor:
         sys.exit(f"error: the {role} has a supervisor already: see orchestra service status {role}")

@@ -15,7 +15,8 @@ def status_of(unit: Mapping[str, str]) -> Status:
 
     Source: org.freedesktop.systemd1(5).
     """
-    state, restarts = unit["ActiveState"], int(unit.get("NRestarts", 0))
+    state = unit["ActiveState"]
+    restarts = int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
         return running(int(unit["MainPID"]), unit["StatusText"], f"restarts: {restarts}" if restarts else "")
     if "auto-restart" in unit["SubState"]:

@@ -100,7 +100,8 @@ def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
 
     The names are never used as paths on this machine.
     """
-    files, links = {}, {}
+    files = {}
+    links = {}
     try:
         with (
             open_to_read(path) as file,
@@ -139,7 +140,8 @@ def _file(files: dict[str, Path], name: str) -> Path:
 
 
 def _document(files: dict[str, Path], name: str) -> bytes:
-    if (file := _file(files, name)).stat().st_size > MANIFEST_BYTES_MAX:
+    file = _file(files, name)
+    if file.stat().st_size > MANIFEST_BYTES_MAX:
         raise FormatError(f"{name!r:.150} is larger than {MANIFEST_BYTES_MAX} bytes")
     return file.read_bytes()
 
@@ -179,7 +181,8 @@ def _of_docker(files: dict[str, Path]) -> list[Named]:
     listed = load_object(
         b'{"images":%s}' % _document(files, "manifest.json"), "manifest.json", MANIFEST_BYTES_MAX
     )
-    if len(images := members(listed, "images", dict)) > DESCRIPTORS_MAX:
+    images = members(listed, "images", dict)
+    if len(images) > DESCRIPTORS_MAX:
         raise FormatError(f"it lists more than {DESCRIPTORS_MAX} images")
     found = []
     for each in images:
@@ -199,7 +202,8 @@ async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
 
     Raises: OrchestraError, OSError.
     """
-    listed, for_docker = [], []
+    listed = []
+    for_docker = []
     for name, image in images:
         descriptor = image.descriptor._replace(annotations={_NAME: name, _REF: name})
         listed.append(image._replace(descriptor=descriptor))

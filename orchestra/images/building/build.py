@@ -116,7 +116,8 @@ async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
     if dockerfile := _dockerfile(recipe, place):
         return await _of_dockerfile(dockerfile, recipe, place)
     contents = await _shared(recipe, place)
-    binary, is_script = contents.binary, not (contents.binary or contents.requirements or recipe.base)
+    binary = contents.binary
+    is_script = not (contents.binary or contents.requirements or recipe.base)
     cluster = Cluster() if is_script else await recipe.find_cluster()
     # A command that names its Python does not run with the node's python3.
     named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
@@ -156,7 +157,8 @@ async def _of_dockerfile(file: Path, recipe: Recipe, place: Workplace) -> Report
     cluster = await recipe.find_cluster()
     if not cluster.nodes and not recipe.platforms:
         place.say(f"{cluster.why_none}, so this machine stands in for them: see --platform")
-    platforms, job = platforms_for(cluster.nodes, recipe.platforms), DockerfileBuild(file, builder, place)
+    platforms = platforms_for(cluster.nodes, recipe.platforms)
+    job = DockerfileBuild(file, builder, place)
     images = [await job.image_for(each) for each in platforms]
     image = index_of(images, {} if recipe.platforms else _FOR_NODES)
     command = _command_of(member(await images[0].config(), "config", dict))
@@ -194,7 +196,9 @@ async def _variants(
         own = contents.binary.platform
         fitting = [each for each in platforms if each.architecture == own.architecture]
         platforms = fitting if fitting and (recipe.base or contents.requirements) else [own]
-    variants, failures, seen = [], [], set()
+    variants = []
+    failures = []
+    seen = set()
     for kind in targets_for(cluster.nodes, platforms, recipe.python):
         try:
             base, layers = await _base(recipe, kind)
@@ -242,16 +246,21 @@ async def _variant(
     layers: list[Layer],
     place: Workplace,
 ) -> _Variant:
-    settings, command = member(base, "config", dict), contents.command
-    variables, bare = _variables_of(settings), Target(target.platform)
+    settings = member(base, "config", dict)
+    command = contents.command
+    variables = _variables_of(settings)
+    bare = Target(target.platform)
     is_bound = contents.binary or recipe.platforms or base["architecture"] != _ANYWHERE.architecture
-    built_for, needs, binds_python = bare, bare if is_bound else None, False
+    built_for = bare
+    needs = bare if is_bound else None
+    binds_python = False
     if contents.requirements:
         known = target._replace(python=target.python or packages.OWN_PYTHON)
         folder = await packages.installed(contents.requirements, known, place)
         compiled = packages.compiled_packages(folder, known)
         if _stands_on_node(settings):
-            built_for, binds_python = known._replace(libc=compiled.libc), compiled.binds_python
+            built_for = known._replace(libc=compiled.libc)
+            binds_python = compiled.binds_python
             if compiled.names:
                 # Who names a version may run the program with another Python than the node's python3.
                 needs = built_for._replace(python=known.python * (binds_python and not recipe.python))
@@ -326,7 +335,8 @@ async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Laye
         config = await image.config()
     except FormatError as error:
         raise _NoBase(f"--base: {error}") from None
-    platform, blobs = kind.platform, image.blobs[1:]
+    platform = kind.platform
+    blobs = image.blobs[1:]
     architecture = member(config, "architecture", str)
     if architecture not in [each.architecture for each in (_ANYWHERE, *platform.runs())]:
         raise _NoBase(f"the base is built for {architecture!r:.50}, and not for {platform}: see --platform")

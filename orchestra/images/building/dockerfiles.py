@@ -78,7 +78,9 @@ class DockerfileBuild:
     """Builds one Dockerfile, with its folder as the context. Raises: BuildError, OSError."""
 
     def __init__(self, dockerfile: Path, builder: Builder, place: Workplace) -> None:
-        self._dockerfile, self._builder, self._place = dockerfile.absolute(), builder, place
+        self._dockerfile = dockerfile.absolute()
+        self._builder = builder
+        self._place = place
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
@@ -105,7 +107,9 @@ class DockerfileBuild:
 
         Builders pass over the patterns of a file in UTF-16 in silence, and some over those after a mark.
         """
-        file, ignore, is_docker = self._dockerfile, self._ignore, self._builder.name == "docker"
+        file = self._dockerfile
+        ignore = self._ignore
+        is_docker = self._builder.name == "docker"
         is_missed = False
         if is_docker and ignore:
             read = [".dockerignore", *[f"{file.name}.dockerignore"] * self._builder.has_buildx]
@@ -140,7 +144,9 @@ class DockerfileBuild:
         )
 
     async def _built(self, platform: Platform, more: Sequence[str]) -> Image:
-        builder, say, archive = self._builder, self._place.say, self._place.new_path()
+        builder = self._builder
+        say = self._place.say
+        archive = self._place.new_path()
         # The builder keeps one image for each folder and platform, whose layers serve the next build.
         key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
         tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
@@ -195,7 +201,8 @@ async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | 
             # Attestations have the time of the build, and would make an index of a single image.
             env={"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ},
         )
-    stream, rest = process.stdout or process.stderr, b""
+    stream = process.stdout or process.stderr
+    rest = b""
     try:
         while stream and (data := await stream.read(_LINE_BYTES_MAX)):
             *lines, rest = (rest + data).split(b"\n")

@@ -50,7 +50,8 @@ def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
     """Returns the expression for the paths that a pattern matches, and for all below them."""
     parts = []
     for found in _TOKEN.finditer(pattern):
-        token, rest = found[0], pattern[found.end() :]
+        token = found[0]
+        rest = pattern[found.end() :]
         if token.startswith("**"):
             # To Docker, `a/**.key` is `a/**/.key`. Whoever ignores that means more, and gets more.
             is_suffix = not found.start() and not re.search(r"[][*?\\]", rest)

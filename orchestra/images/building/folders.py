@@ -60,7 +60,8 @@ def entries_of(
         if as_git and os.path.lexists(file := folder / prefix / ".gitignore"):
             rules = [_rules(file, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
-            path, is_folder = prefix + each.name, each.is_dir(follow_symlinks=False)
+            path = prefix + each.name
+            is_folder = each.is_dir(follow_symlinks=False)
             verdict = False if path in wanted else True if ignores and _is_unasked(each) else forced
             if verdict is None and _is_ignored(rules, path + "/" * is_folder):
                 verdict = True

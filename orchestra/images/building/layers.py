@@ -104,7 +104,8 @@ def _is_settled(status: os.stat_result, now_ns: int) -> bool:
 
 
 def _pack(entries: Sequence[Entry], path: Path) -> Layer:
-    plain, packed = Digester(), Digester()
+    plain = Digester()
+    packed = Digester()
     compressor = zlib.compressobj(1, wbits=16 + zlib.MAX_WBITS)
     with path.open("wb") as file:
         for piece in _archive(entries):
@@ -145,5 +146,9 @@ def _archive(entries: Sequence[Entry]) -> Iterator[bytes]:
 
 def _header(name: str, kind: bytes, mode: int, size: int = 0, target: str = "") -> bytes:
     info = tarfile.TarInfo(name)
-    info.type, info.mode, info.size, info.linkname, info.mtime = kind, mode, size, target, _TIME
+    info.type = kind
+    info.mode = mode
+    info.size = size
+    info.linkname = target
+    info.mtime = _TIME
     return info.tobuf(tarfile.PAX_FORMAT, "utf-8")

@@ -69,7 +69,8 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
     failure = await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages come only as source. A wheel that is made of them here often fits elsewhere too.
-        wheels, built = place.cached("wheels", (inputs, settings, OWN_PYTHON)), place.new_path()
+        wheels = place.cached("wheels", (inputs, settings, OWN_PYTHON))
+        built = place.new_path()
         if not wheels.exists() and not await pip(
             "wheel", f"--wheel-dir={built}", *what, needed_by=str(source), cwd=source.parent
         ):
@@ -88,7 +89,9 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
 
 def compiled_packages(folder: Path, target: Target) -> Compiled:
     """Finds the compiled packages in a folder that was installed for `target`, by their wheels' tags."""
-    names, binds_python, libcs = [], False, []
+    names = []
+    binds_python = False
+    libcs = []
     for file in sorted(folder.glob("*.dist-info/WHEEL")):
         tags = [line[4:].strip() for line in lines_of(file) if line.startswith("Tag:")]
         if not any(tag.endswith("-any") for tag in tags):
@@ -131,7 +134,8 @@ def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
 
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
-    platform, own = target.platform, Target(platform_of(processor()), OWN_PYTHON, own_libc())
+    platform = target.platform
+    own = Target(platform_of(processor()), OWN_PYTHON, own_libc())
     if sys.platform == "linux" and platform == own.platform and target.serves(own):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)

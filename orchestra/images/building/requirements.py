@@ -57,9 +57,11 @@ def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) 
     """
     if file.resolve() in above:
         raise BuildError(f"{file} includes itself")
-    lines, needs_copy = [], not is_plain(file)
+    lines = []
+    needs_copy = not is_plain(file)
     for line in lines_of(file):
-        if (found := _LINE.match(line)) and os.path.exists(path := file.parent / found[2]):
+        found = _LINE.match(line)
+        if found and os.path.exists(path := file.parent / found[2]):
             if found[1] in _INCLUDES:
                 needs_copy |= (copy := for_pip(path, place, above | {file.resolve()})) != path
                 path = copy

@@ -35,7 +35,8 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
     Raises: OrchestraError, OSError.
     """
     blobs = image.all_blobs()
-    waiting, sizes = iter(blobs), []
+    waiting = iter(blobs)
+    sizes = []
 
     async def lacks(digest: str) -> bool:
         try:
@@ -83,7 +84,8 @@ async def find(
     root = await registry.manifest(repository, version)
     unwanted = set()
     if platforms and isinstance(root.parsed, Index):
-        chosen, errors = [], []
+        chosen = []
+        errors = []
         for platform in platforms:
             try:
                 chosen.append(root.parsed.choose(platform).platform)
@@ -104,7 +106,8 @@ async def find(
 
     async def download(blob: Descriptor) -> Path:
         place.check_room(blob.size)
-        path, digester = place.new_path(), Digester(blob.digest)
+        path = place.new_path()
+        digester = Digester(blob.digest)
         with path.open("wb") as file:
             async with aclosing(registry.blob(repository, blob)) as chunks:
                 async for chunk in chunks:

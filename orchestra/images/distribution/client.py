@@ -185,7 +185,8 @@ class Registry:
         """Uploads a blob. It also raises OSError if the file cannot be read."""
 
         async def upload(session: Session) -> None:
-            scope, start = _push(repository), session.url(f"{repository}/blobs/uploads/")
+            scope = _push(repository)
+            start = session.url(f"{repository}/blobs/uploads/")
             retries = Retries(is_last=not session.endpoint.has_fallback)
             while True:
                 async with session.request("POST", start, scope) as response:
@@ -256,7 +257,8 @@ class Registry:
         async with self._choosing:
             if not self._is_to_choose:
                 return
-            self._is_to_choose, sessions = False, self._sessions
+            self._is_to_choose = False
+            sessions = self._sessions
             # If none answers, the request itself says why.
             with suppress(RegistryError):
                 at, _ = await first_to_work([partial(_greet, each) for each in sessions], (RegistryError,))

@@ -49,7 +49,8 @@ class _Output(asyncio.SubprocessProtocol):
 
     def __init__(self) -> None:
         self.printed = {1: b"", 2: b""}
-        self.answered, self.exited = asyncio.Event(), asyncio.Event()
+        self.answered = asyncio.Event()
+        self.exited = asyncio.Event()
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         self.printed[fd] = (self.printed[fd] + data)[: _OUTPUT_BYTES_MAX + 1]

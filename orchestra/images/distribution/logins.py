@@ -25,7 +25,8 @@ def canonical_host(host: str) -> str:
 
 def login_of(entry: Mapping[str, Any]) -> Login:
     """Parses one entry of credentials. Raises: FormatError, which never contains the secret."""
-    username, password = member(entry, "username", str), member(entry, "password", str)
+    username = member(entry, "username", str)
+    password = member(entry, "password", str)
     if encoded := member(entry, "auth", str):
         try:
             username, password = base64.b64decode(encoded + "==").decode().split(":", 1)

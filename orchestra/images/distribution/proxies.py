@@ -38,7 +38,8 @@ def proxy_for(scheme: str, host: str, port: int) -> str | None:
         return None
     proxy = proxy if "://" in proxy else f"http://{proxy}"
     with contextlib.suppress(ValueError):
-        if (url := URL(proxy)).scheme in ("http", "https", *SOCKS_SCHEMES) and url.host and url.port != 0:
+        url = URL(proxy)
+        if url.scheme in ("http", "https", *SOCKS_SCHEMES) and url.host and url.port != 0:
             return proxy
     # The value is not shown, because it may have a password.
     raise RegistryError(

@@ -43,8 +43,10 @@ class Retries:
 
     def __init__(self, *, is_last: bool) -> None:
         self._statuses = _BUSY + _FAULTS if is_last else _BUSY
-        self._attempts_left, self._seconds_left = _ATTEMPTS_MAX, _PAUSES_MAX_S
-        self._busy, self._faulty = Backoff(500, 4000), Backoff(100, 800)
+        self._attempts_left = _ATTEMPTS_MAX
+        self._seconds_left = _PAUSES_MAX_S
+        self._busy = Backoff(500, 4000)
+        self._faulty = Backoff(100, 800)
 
     def pause_s(self, status: int, asked_s: float | None = None) -> float | None:
         """Returns the pause before the next attempt, or None if this answer is final."""

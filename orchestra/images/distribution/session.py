@@ -40,7 +40,8 @@ class Session:
     """
 
     def __init__(self, endpoint: Endpoint, *, is_last: bool = False) -> None:
-        self.endpoint, self._is_last = endpoint, is_last
+        self.endpoint = endpoint
+        self._is_last = is_last
         with failures(endpoint.url):
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
@@ -97,7 +98,9 @@ class Session:
 
         `scope` is None for a request to a token server, whose secret stays with that server.
         """
-        retries, redirects, first = Retries(is_last=self._is_last and repeats), 0, url
+        retries = Retries(is_last=self._is_last and repeats)
+        redirects = 0
+        first = url
         may_log_in = True
         while True:
             sent = "" if scope is None else self._authorizations.get((_origin(url), scope), "")
@@ -119,9 +122,12 @@ class Session:
                 may_log_in = False
             elif response.status in _REDIRECTS and "Location" in response.headers and self.endpoint.redirects:
                 redirects += 1
-                url, may_log_in = self._redirect(response, redirects), True
+                url = self._redirect(response, redirects)
+                may_log_in = True
                 if scope is None and not _is_within(url, first):
-                    method, headers, body = "GET", {}, None
+                    method = "GET"
+                    headers = {}
+                    body = None
             else:
                 return response
 
@@ -156,7 +162,8 @@ class Session:
                 http = self._connections(through, partial(socks.connector, through))
                 stack.enter_context(socks.failures(through, url))
             else:
-                http, options["proxy"] = self._connections(None, self._plain_connector), proxy
+                http = self._connections(None, self._plain_connector)
+                options["proxy"] = proxy
             return await http.request(
                 method,
                 url,
@@ -185,7 +192,8 @@ class Session:
 
     async def _authorize(self, response: aiohttp.ClientResponse, scope: str, sent: str) -> None:
         """Answers a 401 to a request that had the header `sent`. Raises: RegistryError if it cannot."""
-        refusal, key = await _refusal(response), (_origin(response.url), scope)
+        refusal = await _refusal(response)
+        key = (_origin(response.url), scope)
         async with self._logging_in:
             if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
                 self._authorizations[key] = await self._log_in(response, scope)

@@ -84,7 +84,8 @@ def _parse(text: str) -> Reference:
             raise FormatError("a tag is 1 to 128 letters, digits, '_', and after the first also '.' and '-'")
     host, slash, repository = name.partition("/")
     if not slash or not ("." in host or ":" in host or host == "localhost" or host != host.lower()):
-        host, repository = "", name
+        host = ""
+        repository = name
     if host and (len(host) > _NAME_LENGTH_MAX or not _HOST.fullmatch(host)):
         raise FormatError("write the registry as HOST or HOST:PORT, without https://")
     reference = Reference(host, repository, tag, digest)

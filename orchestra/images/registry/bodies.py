@@ -43,10 +43,13 @@ async def receive(request: Request, disk: Disk, draft: Draft) -> None:
 
 async def send(request: Request, disk: Disk, digest: str, size: int, headers: Headers) -> Reply | None:
     """Answers with a piece, or with the range that the request names. Raises: OSError."""
-    status, start, stop = 200, 0, size
+    status = 200
+    start = 0
+    stop = size
     headers = [*headers, ("accept-ranges", "bytes"), ("content-type", "application/octet-stream")]
     if asked := request.header("range"):
-        status, (start, stop) = 206, _range(asked, size)
+        status = 206
+        (start, stop) = _range(asked, size)
         if start >= stop:
             return Reply(416, [("content-range", f"bytes */{size}")])
         headers.append(("content-range", f"bytes {start}-{stop - 1}/{size}"))

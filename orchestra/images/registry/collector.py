@@ -74,7 +74,8 @@ async def _used(records: Records, pieces: Pieces, found: Mapping[bytes, Record],
         key_of(MANIFESTS, record_of(kv).repository, record_of(kv).digest)
         async for kv in records.scan(key_of(TAGS), revision)
     }
-    manifests, unreadable = defaultdict(list), set()
+    manifests = defaultdict(list)
+    unreadable = set()
     for record in (each for each in found.values() if each.media_type):
         manifests[record.digest.encode()].append(record.key)
         try:

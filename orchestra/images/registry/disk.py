@@ -45,7 +45,8 @@ class Draft:
     def has_grown_to(self, size: int) -> None:
         """Takes the size that the draft has after another process of the master has had it."""
         if size != self.size:
-            self.size, self._digester = size, None
+            self.size = size
+            self._digester = None
 
     def append(self, data: bytes | bytearray) -> None:
         """Appends data, unless the blob would get too large or the disk too full.
@@ -75,7 +76,8 @@ class Draft:
 
     def check(self, digest: str) -> None:
         """Raises Refusal unless the content has this digest, and OSError if it cannot be read."""
-        found, algorithm = self._digester.digest() if self._digester else "", digest.partition(":")[0]
+        found = self._digester.digest() if self._digester else ""
+        algorithm = digest.partition(":")[0]
         if not found.startswith(algorithm):
             with self.path.open("rb") as file:
                 found = f"{algorithm}:{hashlib.file_digest(file, algorithm).hexdigest()}"
@@ -95,7 +97,8 @@ class Disk:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._pieces, self._drafts = folder / "pieces", folder / "uploads"
+        self._pieces = folder / "pieces"
+        self._drafts = folder / "uploads"
         # Uploads have their own threads, so that the store's work does not queue behind them in the loop's
         # pool.
         self._threads = ThreadPoolExecutor(4, "registry")

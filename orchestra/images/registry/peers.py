@@ -67,7 +67,8 @@ class Peers:
         """Uploads a piece until `copies` other masters have it on disk. Raises: Unavailable, OSError."""
         async with aclosing(self._others()) as others:
             async for session in others:
-                url, path = session.url(f"_pieces/{digest}"), self._disk.path(digest)
+                url = session.url(f"_pieces/{digest}")
+                path = self._disk.path(digest)
                 try:
                     async with (
                         asyncio.timeout(_COPY_SECONDS + (size >> 20)),
@@ -86,7 +87,8 @@ class Peers:
         disk = self._disk
         async with aclosing(self._others()) as others:
             async for session in others:
-                draft, url = await disk.run(disk.draft), session.url(f"_pieces/{digest}")
+                draft = await disk.run(disk.draft)
+                url = session.url(f"_pieces/{digest}")
                 try:
                     async with aclosing(
                         download(session, url, "", Descriptor("", digest, size), 0)

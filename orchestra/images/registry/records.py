@@ -23,9 +23,11 @@ _BUSY: Final = "others keep changing this repository: try again"
 def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, Descriptor]]:
     """Returns the descriptors that a manifest or an index points to, each with the key of its record."""
     if isinstance(manifest, Index):
-        kind, parts = MANIFESTS, manifest.manifests
+        kind = MANIFESTS
+        parts = manifest.manifests
     else:
-        kind, parts = BLOBS, (manifest.config, *manifest.layers)
+        kind = BLOBS
+        parts = (manifest.config, *manifest.layers)
     return [(key_of(kind, repository, each.digest), each) for each in parts]
 
 
@@ -56,7 +58,8 @@ class Records:
                 yield kv
             if not page.more:
                 return
-            start, revision = page.kvs[-1].key + b"\0", revision or page.revision
+            start = page.kvs[-1].key + b"\0"
+            revision = revision or page.revision
             await asyncio.sleep(0)
 
     async def find(self, key: bytes) -> Record | None:
@@ -67,7 +70,8 @@ class Records:
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
                 return None
-            if not (record := record_of(kv)).unused_since:
+            record = record_of(kv)
+            if not record.unused_since:
                 return record
             unchanged = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision)
             await self.store.commit([unchanged], [record._replace(unused_since=0).put()])
@@ -113,7 +117,8 @@ class Records:
 
     async def remove(self, record: Record) -> None:
         """Deletes a record. If it is a manifest's, the tags that point to it are deleted first."""
-        prefix, digest = key_of(TAGS, record.repository), record.digest
+        prefix = key_of(TAGS, record.repository)
+        digest = record.digest
         for _ in range(_TRIES):
             revision = await self.revision()
             ops: list[Op] = []

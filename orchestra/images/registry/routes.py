@@ -39,8 +39,10 @@ class Exchange:
         self._request = request
         self._path, _, query = request.target.partition("?")
         self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
-        self._disk, self._pieces = service.disk, service.pieces
-        self._records, self._uploads = service.records, service.uploads
+        self._disk = service.disk
+        self._pieces = service.pieces
+        self._records = service.records
+        self._uploads = service.uploads
         self._name, part, self._item = _split(unquote(self._path))
         route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
         if route is None:
@@ -90,7 +92,8 @@ class Exchange:
 
     async def _begin_upload(self) -> Reply:
         query = self._query
-        source, digest = query.get("from", ""), query.get("mount", "")
+        source = query.get("from", "")
+        digest = query.get("mount", "")
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
@@ -149,7 +152,8 @@ class Exchange:
         return Reply(201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more])
 
     async def _manifest(self) -> Record:
-        name, item = self._name, self._item
+        name = self._name
+        item = self._item
         digest = check_digest(item) if ":" in item else await self._records.tagged(name, item)
         record = await self._records.find(key_of(MANIFESTS, name, digest)) if digest else None
         if record is None:
@@ -166,7 +170,8 @@ class Exchange:
         return Reply(200, [("content-type", record.media_type), (_DIGEST, record.digest)], data)
 
     async def _put_manifest(self) -> Reply:
-        disk, tag = self._disk, "" if ":" in self._item else self._item
+        disk = self._disk
+        tag = "" if ":" in self._item else self._item
         if tag and not is_tag(tag):
             raise Refusal(400, "MANIFEST_INVALID", "a tag is 1 to 128 letters, digits, '_', '.' and '-'")
         data = await bodies.read(self._request, MANIFEST_BYTES_MAX + 1)
@@ -204,7 +209,8 @@ class Exchange:
         return self._page("repositories", sorted(names))
 
     def _page(self, field: str, names: list[str], **more: str) -> Reply:
-        count, last = self._query.get("n", str(_PAGE_MAX)), self._query.get("last", "")
+        count = self._query.get("n", str(_PAGE_MAX))
+        last = self._query.get("last", "")
         if not re.fullmatch("[0-9]{1,18}", count):
             raise Refusal(400, "UNSUPPORTED", "n has to be a number, 0 or more")
         rest = [each for each in names if each > last]
@@ -223,9 +229,11 @@ class Exchange:
         wanted = self._query.get("artifactType", "").replace(" ", "+")
         headers = [("oci-filters-applied", "artifactType")] if wanted else []
         listed: list[dict[str, Any]] = []
-        prefix, size = key_of(MANIFESTS, self._name), 0
+        prefix = key_of(MANIFESTS, self._name)
+        size = 0
         async for kv in self._records.scan(prefix, after=prefix + self._query.get("last", "").encode()):
-            if (record := record_of(kv)).subject != subject:
+            record = record_of(kv)
+            if record.subject != subject:
                 continue
             if size + record.size > MANIFEST_BYTES_MAX:
                 headers.append(self._link(listed[-1]["digest"]))
@@ -249,7 +257,8 @@ class Exchange:
         return await bodies.send(self._request, self._disk, self._item, size, [])
 
     async def _put_piece(self) -> Reply:
-        disk, digest = self._disk, check_digest(self._item)
+        disk = self._disk
+        digest = check_digest(self._item)
         draft = await disk.run(disk.draft)
         try:
             await bodies.receive(self._request, disk, draft)

@@ -54,7 +54,8 @@ class Server:
         """Answers a request, also one that fails."""
         try:
             self._refuse_browsers(request)
-            if (problem := self._service.out_of_touch()) and request.header(HAS_OTHERS[0]):
+            problem = self._service.out_of_touch()
+            if problem and request.header(HAS_OTHERS[0]):
                 raise Unavailable(problem)
             exchange = Exchange(self._service, request)
             reply = await WebContext(request).guarded(
@@ -104,7 +105,8 @@ class Server:
             return
         try:
             address = urlsplit(f"//{request.header('host')}")
-            host, _ = address.hostname or "", address.port
+            host = address.hostname or ""
+            _ = address.port
         except ValueError:
             raise BadRequest("the header Host is not HOST:PORT") from None
         if host not in self._hosts and ip_problem(host):
@@ -113,7 +115,8 @@ class Server:
 
 def _reply_of(error: ApiError) -> Reply:
     if isinstance(error, Refusal):
-        status, word = error.status, error.word
+        status = error.status
+        word = error.word
     else:
         status, word = next(each[1:] for each in _STATUSES if isinstance(error, each[0]))
     errors = {"errors": [{"code": word, "message": error.message}]}

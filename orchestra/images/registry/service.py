@@ -74,7 +74,8 @@ class RegistryService:
 
     async def _follow(self) -> None:
         """Fetches every piece that has a record. After a failure it looks at all of them again."""
-        backoff, store = Backoff(*_RETRY_MS), self.records.store.unguarded
+        backoff = Backoff(*_RETRY_MS)
+        store = self.records.store.unguarded
         while True:
             try:
                 revision = await self.records.revision()
@@ -96,7 +97,8 @@ class RegistryService:
 
     async def _fetch(self, kvs: Iterable[KeyValue]) -> bool:
         """Fetches the pieces of these records, and returns whether all are on this disk afterwards."""
-        missing, why = 0, ""
+        missing = 0
+        why = ""
         for kv in kvs:
             try:
                 await self.pieces.ensure(record_of(kv))

@@ -41,8 +41,10 @@ def contents_of(file: Path) -> Contents:
     """Describes a backup that has been checked. Raises: StorageError."""
     store = store_of(file)
     with closing(Annex(SystemDisk(), file)) as annex:
-        pieces, volumes = annex.items(PIECE_ITEMS), annex.items(VOLUMES)
-    records, failed = records_in(store), {each.name: each.problem for each in pieces if each.problem}
+        pieces = annex.items(PIECE_ITEMS)
+        volumes = annex.items(VOLUMES)
+    records = records_in(store)
+    failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
     # Only the manifests say which tag needs which piece, so a repository counts as a whole.
     lacking = {each.repository for each in records if PIECE_ITEMS + each.digest not in held}

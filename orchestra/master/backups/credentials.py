@@ -45,7 +45,8 @@ def _values_in(path: Path) -> dict[str, str]:
             lines = file.read(_FILE_BYTES_MAX).splitlines()
     except OSError as error:
         raise OrchestraError(f"{path}: cannot read the S3 credentials ({error.strerror})") from error
-    values, profile = {}, "[default]"
+    values = {}
+    profile = "[default]"
     for line in map(str.strip, lines):
         if line.startswith("["):
             profile = line

@@ -54,7 +54,8 @@ class Folder:
         # A master that was killed may have left partial files of the same series.
         for left in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             left.unlink(missing_ok=True)
-        disk, partial = SystemDisk(), self._path / f".{name}.{os.getpid()}.part"
+        disk = SystemDisk()
+        partial = self._path / f".{name}.{os.getpid()}.part"
         try:
             with source.open("rb") as reader, contextlib.closing(disk.create(partial)) as writer:
                 while chunk := reader.read(_CHUNK_BYTES):

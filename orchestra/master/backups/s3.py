@@ -79,7 +79,8 @@ class Bucket:
                 SubElement(part, "ETag").text = await self._send(name, data, partNumber=str(number), **upload)
             async with self._request("write", "POST", name, tostring(listing), params=upload) as response:
                 # S3 answers 200 before it joins the parts, and reports a failure in the body.
-                if (answer := fromstring(await _body(response))).tag.endswith("Error"):
+                answer = fromstring(await _body(response))
+                if answer.tag.endswith("Error"):
                     raise OrchestraError(f"cannot write {self._address}/{name}: {answer.findtext('{*}Code')}")
         except OrchestraError as error:
             try:

@@ -62,7 +62,8 @@ class ScheduledBackups:
     async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Takes backups as they become due, until it is cancelled at the end of the term."""
         self._items = items
-        guards, keys = (await self._member.election.won()).guards, self._keys
+        guards = (await self._member.election.won()).guards
+        keys = self._keys
         # A backup taken before a secure cluster has its keys would be restored as an open cluster.
         await keys.until(lambda: keys.has_keyring or not keys.is_secure)
         backoff = Backoff(*_RETRY_MS)
@@ -87,7 +88,8 @@ class ScheduledBackups:
         due = await self._wait_until_due(before.taken)
         async with asyncio.timeout(self._hours * 3600):
             outcome = await self._attempt(before.series, due)
-        backup, version = outcome.backup, self._keys.keyring.version
+        backup = outcome.backup
+        version = self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
         await save_progress(store, after, guards)
         self._progress = after
@@ -113,7 +115,10 @@ class ScheduledBackups:
         return due
 
     async def _attempt(self, series: str, due: int) -> Outcome:
-        settings, file, taken, size = self._settings, self._scratch / "backup", self._now(), 0
+        settings = self._settings
+        file = self._scratch / "backup"
+        taken = self._now()
+        size = 0
         try:
             await in_thread(_make_empty, self._scratch)
             async for part in self._member.snapshot_chunks():
@@ -135,7 +140,8 @@ class ScheduledBackups:
         """Appends the images and the volumes that the settings ask for."""
         if self._items is None:
             return
-        settings, annex = self._settings, AnnexWriter(file)
+        settings = self._settings
+        annex = AnnexWriter(file)
 
         def write(part: ItemPart) -> None:
             _check_room(file, len(part.data) + store_bytes)
@@ -186,5 +192,6 @@ def _tell(recorder: Recorder, type_: EventType, reason: str, message: str) -> No
     (log.info if type_ == "Normal" else log.warning)(message)
     # The event is attached to a Lease, as the events about masters are.
     subject = coordination.Lease()
-    subject.metadata.name, subject.metadata.namespace = "backups", "default"
+    subject.metadata.name = "backups"
+    subject.metadata.namespace = "default"
     recorder.record(subject, type_, reason, message)

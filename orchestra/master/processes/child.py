@@ -77,11 +77,14 @@ class Child:
 
     async def run(self, connections: socket.socket, turns: TurnWatch) -> None:
         """Serves until the first process says to stop, or has ended."""
-        backend, welcome = self._backend, self._welcome
+        backend = self._backend
+        welcome = self._welcome
         async with assemble(
             backend, self._live, turns, started_seconds=welcome.started_seconds, is_first=False
         ) as parts:
-            self._parts, server, supervisor = parts, parts.server, parts.supervisor
+            self._parts = parts
+            server = parts.server
+            supervisor = parts.supervisor
             parts.port = welcome.port
             parts.first_actors = lambda: backend.view.actors
             parts.ends_planned_stop = backend.election.ends_planned_stop
@@ -173,7 +176,8 @@ class Child:
 
 
 async def _run(name: str, descriptors: list[int]) -> None:
-    loop, link = asyncio.get_running_loop(), Link()
+    loop = asyncio.get_running_loop()
+    link = Link()
     await loop.create_unix_connection(lambda: link, sock=socket.socket(fileno=descriptors[0]))
     welcome: Welcome = await link.call("welcome")
     _configure_log(name, welcome.view.log_level)

@@ -40,7 +40,9 @@ def send(to: socket.socket, transport: asyncio.BaseTransport, first: bytes) -> b
 
 async def receive(source: socket.socket, server: RpcServer) -> None:
     """Has the server take each connection that arrives, until the first process closes the socket."""
-    loop, readable, engine = asyncio.get_running_loop(), asyncio.Event(), server.engine
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
+    engine = server.engine
     assert isinstance(engine, Http2Server)
     source.setblocking(False)
     while True:

@@ -223,7 +223,8 @@ class Link(asyncio.Protocol):
             if (stream := self._streams.get(id_)) is not None:
                 stream.put(value)
         elif kind == _MORE:
-            if (unread := self._unread.pop(id_, None)) is not None and not unread.done():
+            unread = self._unread.pop(id_, None)
+            if unread is not None and not unread.done():
                 unread.set_result(None)
         elif kind == _TELL:
             # It runs after the tasks of earlier messages have begun.

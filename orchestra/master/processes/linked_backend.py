@@ -158,7 +158,8 @@ class LinkedUploads(Uploads):
     @contextlib.asynccontextmanager
     async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
         """Borrows an upload's draft. A disk error ends the upload. Raises: Refusal."""
-        loan, draft = self._link.open("lend_upload", repository, id_), None
+        loan = self._link.open("lend_upload", repository, id_)
+        draft = None
         try:
             path, size = await anext(loan)
             draft = self._drafts.setdefault(path, Draft(path))

@@ -40,8 +40,11 @@ class StoreService:
     def __init__(self, store: Store, link: Link, revision: SharedRevision) -> None:
         self._store = store
         self._watches: dict[int, Watch] = {}
-        self.range, self.txn, self.compact = store.range, store.txn, store.compact
-        self.lease_grant, self.lease_revoke = store.lease_grant, store.lease_revoke
+        self.range = store.range
+        self.txn = store.txn
+        self.compact = store.compact
+        self.lease_grant = store.lease_grant
+        self.lease_revoke = store.lease_revoke
         self.lease_keep_alive = store.lease_keep_alive
         self._revision = revision
         self._marked = 0

@@ -78,10 +78,13 @@ class Parent:
 
     async def run(self) -> None:
         """Runs the other processes until it is cancelled, and then stops them in order."""
-        parts, gate = self._parts, self._backend.gate
+        parts = self._parts
+        gate = self._backend.gate
         log.info("this master runs as several processes", processes=",".join((STORE, *self._names)))
-        parts.more_actors, parts.server.all_metrics = self._tasks.status, self._all_metrics
-        gate.usage.unshared, gate.keys.share = Charges(), self._share_trust
+        parts.more_actors = self._tasks.status
+        parts.server.all_metrics = self._all_metrics
+        gate.usage.unshared = Charges()
+        gate.keys.share = self._share_trust
         parts.stop_others = self._tasks.stop
         self._engine.divert(self._hand_over)
         self._backend.contact.on_loss.append(self.tell_view)
@@ -185,7 +188,8 @@ class Parent:
         """Waits for a term that no control plane has had, so that the store refuses late writes of those."""
         await self._has_moved.wait()
         while (term := await self._backend.election.won()) is self._used or self._has_used_term:
-            self._used, self._has_used_term = term, False
+            self._used = term
+            self._has_used_term = False
             # A write of the leader's key ends the term, and the election then begins the next one.
             try:
                 await self._backend.store.txn(Txn(term.guards, [Put(LEADER_KEY, b"", ignore_value=True)]))
@@ -263,7 +267,8 @@ class Parent:
 
     def welcome(self) -> Welcome:
         """Returns what a process needs to start."""
-        parts, keys = self._parts, self._backend.gate.keys
+        parts = self._parts
+        keys = self._backend.gate.keys
         return Welcome(
             settings=parts.live.value,
             keys=keys.stored(),

@@ -52,7 +52,8 @@ class Passing:
     async def _pass(self, method: Method, request: Any, context: Context) -> Any:
         if not (address := self._address()):
             await _refuse(context, not_done=True)
-        channel, user = self._open(address), CALLER.get().user
+        channel = self._open(address)
+        user = CALLER.get().user
         kept = [each for each in context.invocation_metadata() if each[0].startswith(_OWN_METADATA)]
         options = {
             "timeout": context.time_remaining(),

@@ -27,7 +27,8 @@ def merged(scrapes: Mapping[str, Metrics]) -> Metrics:
     whole = Metrics()
     for process, scrape in scrapes.items():
         for name, lines in scrape.families.items():
-            head, samples = lines[:2], lines[2:]
+            head = lines[:2]
+            samples = lines[2:]
             source = next((each for start, each in _OF_THE_MASTER.items() if name.startswith(start)), None)
             if source is None:
                 whole.families.setdefault(name, head).extend(_labelled(each, process) for each in samples)

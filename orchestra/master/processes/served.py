@@ -47,8 +47,10 @@ class Served(StoreService):
         self._loans: dict[str, tuple[Draft, contextlib.AsyncExitStack]] = {}
         # Its result is the address at which the process takes calls of the others, if it has one.
         self.is_ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.scrapes, self.live_addresses = family.scrapes, parts.backend.live_addresses
-        self.begin_upload, self.end_upload = self._uploads.begin, self._uploads.end
+        self.scrapes = family.scrapes
+        self.live_addresses = parts.backend.live_addresses
+        self.begin_upload = self._uploads.begin
+        self.end_upload = self._uploads.end
         self.add_audit_line = parts.backend.gate.audit.add_line
         self.set_cold = parts.backend.set_cold
 

@@ -44,7 +44,8 @@ def located(text: str, issues: Sequence[Issue]) -> CompileError:
     shown = []
     for offset, message in sorted(issues, key=lambda issue: issue[0])[:_ISSUES_SHOWN]:
         start = text.rfind("\n", 0, offset) + 1
-        number, column = text.count("\n", 0, offset) + 1, offset - start
+        number = text.count("\n", 0, offset) + 1
+        column = offset - start
         line = text[start:].partition("\n")[0].replace("\t", " ")
         shown.append(f"ERROR: <input>:{number}:{column + 1}: {message[:_LINE_SHOWN]}")
         if 0 < len(line) <= _LINE_SHOWN:

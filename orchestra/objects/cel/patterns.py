@@ -78,7 +78,8 @@ class Pattern:
 
     def find_all(self, text: str) -> Iterator[str]:
         """The matches from left to right. As in Go, an empty one right after another is none."""
-        data, last_end = utf8(text), -1
+        data = utf8(text)
+        last_end = -1
         for start, end in self._spans(data):
             inside_character = start < len(data) and data[start] & 0xC0 == 0x80
             if end > last_end and not inside_character:

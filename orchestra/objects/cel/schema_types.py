@@ -138,7 +138,8 @@ class SchemaType(Type):
     @property
     def max_size(self) -> int:
         """The most bytes, items or entries of a value, as Kubernetes estimates it."""
-        schema, room = self.schema, REQUEST_BYTES_MAX - 2
+        schema = self.schema
+        room = REQUEST_BYTES_MAX - 2
         if self.kind in ("list", "map"):
             bound, overhead = ("maxItems", 1) if self.kind == "list" else ("maxProperties", 6)
             if schema.get(bound) is not None:
@@ -274,7 +275,8 @@ class _Object(MapView):
                 return False
             # What the schema preserves without describing it counts, too.
             if one is not None and two is not None and (of_type := self._type.property_type(key)):
-                one, two = of_type.read(one), of_type.read(two)
+                one = of_type.read(one)
+                two = of_type.read(two)
             if not equal(run, one, two):
                 return False
         return True

@@ -195,7 +195,8 @@ def equal(run: Run, left: Any, right: Any) -> bool:
         if len(left) > 1024:
             run.work(len(left) >> 10)
         return bool(left == right)
-    kind, other = kind_of(left), kind_of(right)
+    kind = kind_of(left)
+    other = kind_of(right)
     if kind != other:
         return (
             kind in NUMBERS
@@ -235,7 +236,8 @@ def equal_maps(run: Run, left: Mapping[Any, Any], right: Mapping[Any, Any]) -> b
         return False
     for key in left:
         run.work(2)
-        one, other = left.get(key, ABSENT), find(right, key)
+        one = left.get(key, ABSENT)
+        other = find(right, key)
         if one is not other if one is ABSENT or other is ABSENT else not equal(run, one, other):
             return False
     return True

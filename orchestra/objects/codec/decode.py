@@ -103,7 +103,8 @@ class _Decoder:
         self.add(path, f"expected {expected}, got {shown(value)}")
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
-        fields, scalars = schema.by_name, schema.scalars
+        fields = schema.by_name
+        scalars = schema.scalars
         for key, value in data.items():
             if type(value) is scalars.get(key):
                 try:

@@ -168,7 +168,8 @@ def _zero(field: Field, form: _Form) -> Callable[[], Any]:
     if field.many:
         return list
     if field.schema is not None:
-        empty, plan = field.schema.message_type(), _plan_of(field.schema, form)
+        empty = field.schema.message_type()
+        plan = _plan_of(field.schema, form)
         return lambda: plan.encode(empty)
     return _ZEROS[field.shape]
 

@@ -19,7 +19,8 @@ def _describe(message: Any, paths: Collection[Path], file: FileDescriptorProto) 
     name = f"Part{len(file.message_type)}"
     described = file.message_type.add(name=name)
     for first in sorted({path[0] for path in paths}):
-        field, rests = message.fields_by_name[first], [path[1:] for path in paths if path[0] == first]
+        field = message.fields_by_name[first]
+        rests = [path[1:] for path in paths if path[0] == first]
         own = described.field.add(name=first, number=field.number, type=field.type)
         # A repeated field keeps whatever it is given, also the one value of a singular field.
         own.label = FieldDescriptorProto.LABEL_REPEATED
@@ -35,7 +36,8 @@ def _describe(message: Any, paths: Collection[Path], file: FileDescriptorProto) 
 @lru_cache(32)
 def excerpter(message_type: Any, paths: frozenset[Path]) -> Callable[[bytes], bytes]:
     """Returns a function that leaves only these fields of an encoded message. It raises DecodeError."""
-    file, pool = FileDescriptorProto(name="excerpt"), descriptor_pool.DescriptorPool()
+    file = FileDescriptorProto(name="excerpt")
+    pool = descriptor_pool.DescriptorPool()
     name = _describe(message_type.DESCRIPTOR, paths, file)
     pool.Add(file)
     read = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString

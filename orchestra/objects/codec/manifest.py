@@ -53,7 +53,8 @@ def decode_manifest(
     """
     if not isinstance(data, dict):
         return None, (FieldProblem((), f"expected an object, got {shown(data)}", TYPE_INVALID),)
-    api_version, kind_name = data.get("apiVersion"), data.get("kind")
+    api_version = data.get("apiVersion")
+    kind_name = data.get("kind")
     problems = [
         problem
         for problem in (_check_word("apiVersion", api_version), _check_word("kind", kind_name))

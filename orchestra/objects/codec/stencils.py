@@ -108,7 +108,8 @@ def _marked(
         if tag & 7 != 2 or at + value > end:
             raise _Unfit
         start, at = at, at + value
-        field, content = field_of(tag >> 3), data[start:at]
+        field = field_of(tag >> 3)
+        content = data[start:at]
         if field is None or not content:
             pass
         elif field.mapping and not is_entry:

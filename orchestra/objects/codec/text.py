@@ -87,7 +87,8 @@ class _Memory:
         if self.size > MEMORY_BYTES_MAX:
             for each in self._tables:
                 each.clear()
-            self._tables, self.size = [], size + _ENTRY_BYTES
+            self._tables = []
+            self.size = size + _ENTRY_BYTES
         # Listing the table comes last, so that a thread that resets the list cannot leave it unlisted.
         was_empty = not table
         table[key] = value
@@ -104,8 +105,10 @@ class _Texts(dict[bytes, str]):
     __slots__ = ("_field", "_head", "_holder", "_is_annotations", "_omits_zero", "_tag", "_write")
 
     def __init__(self, holder: Schema, field: Field) -> None:
-        self._holder, self._field = holder, field
-        self._tag, self._head = varint(field.number << 3 | 2), f',"{field.name}":'
+        self._holder = holder
+        self._field = field
+        self._tag = varint(field.number << 3 | 2)
+        self._head = f',"{field.name}":'
         self._is_annotations = field.name == "annotations"
         self._omits_zero = field.plain and not field.written
         self._write: Callable[[bytes], str] = self._any
@@ -146,7 +149,10 @@ class _Texts(dict[bytes, str]):
         return f"{self._head}{{{_writer_of(self._field.schema).stenciled(self._value(data))[1:]}}}"
 
     def _messages(self, data: bytes) -> str:
-        members, tag, items, at = _writer_of(self._field.schema).members, self._tag, [], 0
+        members = _writer_of(self._field.schema).members
+        tag = self._tag
+        items = []
+        at = 0
         while at < len(data):
             if not data.startswith(tag, at):
                 raise _Mismatch
@@ -158,7 +164,8 @@ class _Texts(dict[bytes, str]):
         return f"{self._head}[{{{'},{'.join(items)}}}]"
 
     def _any(self, data: bytes) -> str:
-        field, found = self._field, self._holder.message_type.FromString(data).ListFields()
+        field = self._field
+        found = self._holder.message_type.FromString(data).ListFields()
         if len(found) != 1 or found[0][0].number != field.number:
             raise _Mismatch
         value = found[0][1]
@@ -231,12 +238,14 @@ class _Writer:
         while at < len(data):
             tag, end = read_varint(data, at)
             value, end = read_varint(data, end)
-            number, wire_type = tag >> 3, tag & 7
+            number = tag >> 3
+            wire_type = tag & 7
             if wire_type not in (0, 2) or number not in self._texts or (number != last and number in sizes):
                 raise _Mismatch
             end += value if wire_type else 0
             sizes[number] = sizes.get(number, 0) + end - at
-            at, last = end, number
+            at = end
+            last = number
         if at != len(data):
             raise _Mismatch
         return (

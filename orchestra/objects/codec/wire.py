@@ -80,7 +80,8 @@ class _Mender:
         self._fields = 0
 
     def mend(self, descriptor: Any, data: bytes, depth: int) -> bytes:
-        parts, at = [], 0
+        parts = []
+        at = 0
         while at < len(data):
             self._fields += 1
             if self._fields > FIELDS_MAX or depth > DEPTH_MAX:

@@ -36,7 +36,8 @@ def clear_zeros(message: Message) -> None:
 
 
 def _clear(schema: Schema, message: Any) -> bool:
-    steps, is_empty = _steps(schema), True
+    steps = _steps(schema)
+    is_empty = True
     for descriptor, value in message.ListFields():
         name, clears, shorten = steps[descriptor.number]
         if (not value if shorten is None else shorten(value)) and clears:
@@ -87,7 +88,8 @@ def _time(time: Any) -> bool:
 def _micro_time(time: Any) -> bool:
     if is_unset(time):
         return True
-    time.seconds, time.nanos = time.seconds, min(max(time.nanos, 0), 999_999_999) // 1000 * 1000
+    time.seconds = time.seconds
+    time.nanos = min(max(time.nanos, 0), 999_999_999) // 1000 * 1000
     return False
 
 
@@ -122,7 +124,8 @@ def same(one: Message, other: Message) -> bool:
 
 def _same(schema: Schema, one: Any, other: Any) -> bool:
     for field in _fields_in(schema, one, other):
-        left, right = getattr(one, field.name), getattr(other, field.name)
+        left = getattr(one, field.name)
+        right = getattr(other, field.name)
         if field.mapping:
             if left != right and (
                 set(left) != set(right) or not all(_same_value(field, left[key], right[key]) for key in left)
@@ -168,7 +171,8 @@ def keep_form(new: Message, old: Message) -> None:
 def _keep(schema: Schema, new: Any, old: Any) -> None:
     for field in _fields_in(schema, new, old):
         name = field.name
-        ours, theirs = getattr(new, name), getattr(old, name)
+        ours = getattr(new, name)
+        theirs = getattr(old, name)
         if field.mapping or field.many:
             if ours == theirs or (field.schema is None and field.shape not in _SHORTENERS):
                 continue

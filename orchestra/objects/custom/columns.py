@@ -64,7 +64,8 @@ class Columns:
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(shown)}
         size = obj.ByteSize()
         search = jsonpath.Search(_STEPS_OF_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
-        cells, room = [obj.metadata.name], size + _ROW_CHARS_MAX
+        cells = [obj.metadata.name]
+        room = size + _ROW_CHARS_MAX
         for type_, steps in self._columns:
             found = search.find(steps, document) if steps is not None and room > 0 else []
             cells.append(cell := _cell(type_, found[0], now_ns) if found else None)

@@ -26,8 +26,10 @@ class Definition(Defined):
 
     def __init__(self, crd: apiextensions.CustomResourceDefinition) -> None:
         """Raises BadRequest for names that could reach the keys of another kind, or no storage version."""
-        spec, names = crd.spec, _names(crd)
-        self.name, self.uid = crd.metadata.name, crd.metadata.uid
+        spec = crd.spec
+        names = _names(crd)
+        self.name = crd.metadata.name
+        self.uid = crd.metadata.uid
         # The dot keeps the keys of a group apart from those of the built-in kinds, which begin with a plural.
         if "." not in spec.group or "/" in spec.group + names.plural or not (names.plural and names.kind):
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" has no valid group and names')

@@ -70,7 +70,8 @@ def stated_nulls(node: Node, stated: Any, merged: Any, path: str) -> Iterator[Vi
             yield from stated_nulls(node.items, own, item, f"{path}[{index}]")
     elif isinstance(merged, dict) and isinstance(stated, dict):
         for name, value in stated.items():
-            child, at = node.child(name), f"{path}.{name}".removeprefix(".")
+            child = node.child(name)
+            at = f"{path}.{name}".removeprefix(".")
             if child is None or name not in merged:
                 continue
             if merged[name] is not None:

@@ -38,7 +38,9 @@ class Review:
     def __init__(self, offered: Sequence[str], uid: str, objects: Sequence[ApiObject], wanted: str) -> None:
         """Makes the request, in the first version that the webhook has `offered` and that masters speak."""
         self._version = next((each for each in offered if each in _VERSIONS), "")
-        self._uid, self._objects, self._wanted = uid, objects, wanted
+        self._uid = uid
+        self._objects = objects
+        self._wanted = wanted
 
     def request(self) -> bytes:
         """The body of the request. Raises: WrongAnswer if the webhook takes no known version."""
@@ -71,7 +73,8 @@ class Review:
             review = _object(long_json.loads(answer.decode(errors="replace")))
         except (ValueError, RecursionError) as error:
             raise WrongAnswer(f"failed: its answer is not JSON: {error!s:.200}") from None
-        response, is_v1 = _object(review.get("response")), self._version == "v1"
+        response = _object(review.get("response"))
+        is_v1 = self._version == "v1"
         stated = f"{review.get('apiVersion') or '/'!s:.100}, Kind={review.get('kind') or ''!s:.100}"
         if is_v1 and stated != (expected := f"{_GROUP}/v1, Kind=ConversionReview"):
             raise WrongAnswer(f"failed: expected webhook response of {expected}, got {stated}")
@@ -121,7 +124,8 @@ def _take_metadata(metadata: meta.ObjectMeta, given: dict[str, Any]) -> None:
         values = getattr(metadata, field)
         if (given.get(field) or {}) == dict(values):
             continue
-        decoded, found = decode(meta.ObjectMeta, {field: given.get(field)}), Findings()
+        decoded = decode(meta.ObjectMeta, {field: given.get(field)})
+        found = Findings()
         validate(found, getattr(decoded.message, field), f"metadata.{field}")
         for wrong in (*(each.violation("metadata") for each in decoded.problems), *found.violations):
             raise BadRequest(f"invalid metadata: {wrong}")

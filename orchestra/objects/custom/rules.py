@@ -17,7 +17,8 @@ def with_status_of(content: bytes, source: bytes) -> bytes:
     """The content of an object with the status that another content has, or without one if that has none."""
     if content == source or (b'"status":' not in content and b'"status":' not in source):
         return content
-    joined, status = _parsed(content), _parsed(source)
+    joined = _parsed(content)
+    status = _parsed(source)
     joined.pop("status", None)
     if "status" in status:
         joined["status"] = status["status"]

@@ -102,8 +102,10 @@ class Version(Resource, CustomForm):
 
     def adopt(self, obj: ApiObject) -> ApiObject:
         """Makes a CustomObject one of this kind and version, in place and unconverted, and returns it."""
-        obj.apiVersion, obj.kind = self.api_version, self.kind
-        obj.plural, obj.namespaced = self.plural, self.namespaced
+        obj.apiVersion = self.api_version
+        obj.kind = self.kind
+        obj.plural = self.plural
+        obj.namespaced = self.namespaced
         return obj
 
     def to_stored(self, obj: ApiObject) -> ApiObject:
@@ -122,7 +124,8 @@ class Version(Resource, CustomForm):
             raise BadRequest("the object's content is no JSON object")
         problems = self.schema.prune(content)
         self.schema.default(content)
-        obj.content, obj.schemaHash = encoded_content(content), self.schema_hash
+        obj.content = encoded_content(content)
+        obj.schemaHash = self.schema_hash
         return problems
 
     def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
@@ -143,9 +146,11 @@ class Version(Resource, CustomForm):
         """A stored object of this version, settled. It is copied only if the schema is not the same."""
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
-        settled, content = self.adopt(copy_of(obj)), content_of(obj)
+        settled = self.adopt(copy_of(obj))
+        content = content_of(obj)
         self.schema.read(content)
-        settled.content, settled.schemaHash = encoded_content(content), self.schema_hash
+        settled.content = encoded_content(content)
+        settled.schemaHash = self.schema_hash
         return settled
 
     def take(self, obj: ApiObject) -> ApiObject:

@@ -131,7 +131,8 @@ def compile_all(obj: Any) -> dict[int, Compiled]:
 
     def spend(instructions: int) -> None:
         nonlocal spent
-        if (spent := spent + instructions) > QUICK_COST and IS_HURRIED.get():
+        spent = spent + instructions
+        if spent > QUICK_COST and IS_HURRIED.get():
             raise NeedsTime
         if spent > INSTRUCTIONS_MAX:
             raise TooMuch(f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together")

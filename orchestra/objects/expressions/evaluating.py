@@ -78,7 +78,8 @@ class Evaluation:
         """Returns whether all conditions hold, or the text of their errors. A false one outweighs errors."""
         self._begin(_CONDITIONS_COST_MAX)
         # As in Kubernetes, conditions do not see the namespace.
-        values, errors = self._values, []
+        values = self._values
+        errors = []
         self._values = values | {"namespaceObject": None}
         try:
             for condition in self._compiled.conditions:
@@ -132,7 +133,8 @@ class Evaluation:
 
     def _annotations(self, annotations: Sequence[Any]) -> tuple[list[tuple[str, str]], list[str]]:
         self._begin(REQUEST_COST_MAX)
-        found, errors = [], []
+        found = []
+        errors = []
         for annotation, expression in zip(annotations, self._compiled.annotations, strict=True):
             value = self._value(expression)
             if isinstance(value, EvalError):

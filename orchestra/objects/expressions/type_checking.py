@@ -63,7 +63,8 @@ def type_check(spec: Any, forms: Sequence[Resource], params: Resource | None) ->
         known = declared(params_type, _type_of(form))
         list(compile_variables(source.variables, known))
         environments.append((f"{form.group}/{form.version}, Kind={form.kind}", known | AUTHORIZERS))
-    checking, room = admission.TypeChecking(), _CHARACTERS_MAX
+    checking = admission.TypeChecking()
+    room = _CHARACTERS_MAX
     for index, texts in enumerate(zip(source.validations, source.messages, strict=True)):
         for field, text in zip(("expression", "messageExpression"), texts, strict=True):
             problems = ((name, compile_one(text, known).problem) for name, known in environments)

@@ -20,7 +20,8 @@ def volume_findings(found: Sequence[storage.PersistentVolume]) -> Iterator[Findi
 
 def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     (namespace, name), annotations = claim_of(volume), volume.metadata.annotations
-    claim, see = f"claim {namespace}/{name}", f"see `orchestra describe pvc -n {namespace} {name}`"
+    claim = f"claim {namespace}/{name}"
+    see = f"see `orchestra describe pvc -n {namespace} {name}`"
     try:
         copies = read_copies(volume)
     except BadRequest as error:

@@ -62,7 +62,8 @@ def finalizers_done(obj: ApiObject) -> bool:
 def check_preconditions(kind: Kind, found: meta.ObjectMeta, options: meta.DeleteOptions) -> None:
     """Raises PreconditionFailed when the options demand another uid or resourceVersion."""
     for field in ("uid", "resourceVersion"):
-        demanded, actual = getattr(options.preconditions, field), getattr(found, field)
+        demanded = getattr(options.preconditions, field)
+        actual = getattr(found, field)
         if options.preconditions.HasField(field) and demanded != actual:
             raise PreconditionFailed(
                 f'{kind.resource} "{found.name}" was not deleted: the request demands {field} {demanded}, '

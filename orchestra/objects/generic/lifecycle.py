@@ -217,7 +217,8 @@ def _has_generation(kind: Kind) -> bool:
 def _content_differs(kind: Kind, new: ApiObject, old: ApiObject) -> bool:
     if has_spec(kind):
         return bool(new.spec != old.spec)
-    left, right = copy_of(new), copy_of(old)
+    left = copy_of(new)
+    right = copy_of(old)
     left.ClearField("metadata")
     right.ClearField("metadata")
     return bool(left != right)
@@ -239,7 +240,8 @@ def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
         raise _conflict(POD, name, f"pod {name} has non-empty .spec.schedulingGates")
     bound: core.Pod = copy_of(pod)
     bound.spec.nodeName = node_name
-    status, scheduled = bound.status, _scheduled(now_ns // NS_PER_SECOND)
+    status = bound.status
+    scheduled = _scheduled(now_ns // NS_PER_SECOND)
     status.ClearField("nominatedNodeName")
     if before := pod.status.conditions[:]:
         known = next((each for each in before if each.type == "PodScheduled"), None)

@@ -65,7 +65,9 @@ def check_same_name(new: meta.ObjectMeta, stored: meta.ObjectMeta) -> None:
 
 def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
     """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
-    new, stored, found = wanted.metadata, old.metadata, Findings()
+    new = wanted.metadata
+    stored = old.metadata
+    found = Findings()
     check_same_name(new, stored)
     if new.resourceVersion not in ("", stored.resourceVersion):
         # The writer has seen another state, and gets a Conflict.
@@ -89,7 +91,8 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
     owners = metadata.ownerReferences
     if len(owners) < 2:
         return ""
-    seen, repeated = set(), []
+    seen = set()
+    repeated = []
     for index, owner in enumerate(owners):
         if (encoded := owner.SerializeToString(deterministic=True)) in seen:
             repeated.append(index)
@@ -106,7 +109,8 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
 
 def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
     """Copies the metadata that a write of the subresource also changes."""
-    strategy, metadata = strategy_of(kind_of(updated)), updated.metadata
+    strategy = strategy_of(kind_of(updated))
+    metadata = updated.metadata
     fields = (
         strategy.status_metadata if subresource == "status" else strategy.subresources[subresource].metadata
     )
@@ -131,7 +135,8 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
     """What a write of a subresource has made wrong in the metadata."""
     if new.metadata == old.metadata:
         return []
-    now, before = Findings(), Findings()
+    now = Findings()
+    before = Findings()
     validate_metadata(now, new.metadata, kind_of(new), lambda name: None)
     validate_metadata(before, old.metadata, kind_of(old), lambda name: None)
     return [each for each in now.violations if each not in before.violations]
@@ -144,14 +149,16 @@ def delete_options(
 
     Raises: Conflict.
     """
-    kind, metadata = kind_of(obj), obj.metadata
+    kind = kind_of(obj)
+    metadata = obj.metadata
     checked: meta.DeleteOptions = copy_of(options or meta.DeleteOptions())
     policy = checked.propagationPolicy
     for field, word, fate in (
         ("uid", "UID", "deleted and then recreated"),
         ("resourceVersion", "ResourceVersion", "modified"),
     ):
-        demanded, actual = getattr(checked.preconditions, field), getattr(metadata, field)
+        demanded = getattr(checked.preconditions, field)
+        actual = getattr(metadata, field)
         if checked.preconditions.HasField(field) and demanded != actual:  # type: ignore[arg-type]
             raise _conflict(
                 ".".join(filter(None, (kind.kind, kind.group))),

@@ -92,7 +92,8 @@ class Registry:
 
         Raises: AlreadyExists if another kind has one of the names.
         """
-        kind, group = defined.kind, defined.kind.group
+        kind = defined.kind
+        group = defined.kind.group
         holders = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
         if any(holder not in (None, kind) for holder in holders):
             raise AlreadyExists(

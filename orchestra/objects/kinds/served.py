@@ -64,7 +64,8 @@ def served_named(served: Iterable[N], word: str) -> N | None:
     As with kubectl, the beginning of a group is enough, and a short name counts only if no other name fits.
     """
     name, _, where = word.partition(".")
-    lowered, where = name.lower(), where.lower()
+    lowered = name.lower()
+    where = where.lower()
 
     fitting = []
     for one in served:
@@ -81,7 +82,8 @@ def served_named(served: Iterable[N], word: str) -> N | None:
 
 def is_custom(manifest: Any) -> bool:
     """Whether a manifest names a type that only a CustomResourceDefinition can define."""
-    api_version, kind = manifest.get("apiVersion"), manifest.get("kind")
+    api_version = manifest.get("apiVersion")
+    kind = manifest.get("kind")
     if not (isinstance(api_version, str) and isinstance(kind, str) and kind):
         return False
     group, _, version = api_version.partition("/")

@@ -97,11 +97,9 @@ def record_of(service: core.Service, address: str) -> networking.IPAddress:
     made.metadata.labels[_MANAGED_BY_LABEL] = _MANAGED_BY
     made.metadata.labels["ipaddress.kubernetes.io/ip-family"] = family_of(address)
     parent = made.spec.parentRef
-    parent.resource, parent.namespace, parent.name = (
-        "services",
-        service.metadata.namespace,
-        service.metadata.name,
-    )
+    parent.resource = "services"
+    parent.namespace = service.metadata.namespace
+    parent.name = service.metadata.name
     return made
 
 

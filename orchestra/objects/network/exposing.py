@@ -54,7 +54,8 @@ def issuer_of(ingress: networking.Ingress, host: str) -> str:
 
 def failed_certificate(ingress: networking.Ingress, host: str) -> https.Standing | None:
     """Returns how a host's certificate stands if it has a problem with the issuer that is asked for now."""
-    tls, is_at_home = tls_of(ingress, host), issuer_of(ingress, host) == https.CLUSTER
+    tls = tls_of(ingress, host)
+    is_at_home = issuer_of(ingress, host) == https.CLUSTER
     for each in https.read_standings(ingress.metadata.annotations):
         if (
             tls
@@ -94,7 +95,8 @@ def add_route(ingress: networking.Ingress, host: str, path: str, service: str, p
     if route is None:
         route = paths.add(path=path, pathType="Prefix")
     route.backend.Clear()
-    route.backend.service.name, route.backend.service.port.number = service, port
+    route.backend.service.name = service
+    route.backend.service.port.number = port
 
 
 def is_same_prefix(one: str, other: str) -> bool:

@@ -79,13 +79,15 @@ def settings_of(annotations: Mapping[str, str]) -> Settings:
     """Reads the annotations of an Ingress."""
     settings = Settings()
     settings.force_ssl_redirect = annotations.get("kubernetes.io/ingress.allow-http") == "false"
-    protecting, ignored = [], []
+    protecting = []
+    ignored = []
     # In this order ingress-nginx's spelling wins.
     for key in sorted(annotations):
         domain, _, name = key.rpartition("/")
         if not _CONTROLLERS.fullmatch(domain):
             continue
-        value, is_nginx = annotations[key].strip(), domain in (_NGINX, _SHARED)
+        value = annotations[key].strip()
+        is_nginx = domain in (_NGINX, _SHARED)
         # ingress-nginx knows no "snippets", which some charts set, but NGINX's own controller does.
         if _PROTECTS.search(name) or (domain == "nginx.org" and name.endswith("snippets")):
             if _restricts(name, value):
@@ -169,11 +171,13 @@ def _url(value: str) -> Url:
 
 
 def _permanent_redirect(settings: Settings, value: str) -> None:
-    settings.redirect, settings.redirect_code = _url(value), 301
+    settings.redirect = _url(value)
+    settings.redirect_code = 301
 
 
 def _temporal_redirect(settings: Settings, value: str) -> None:
-    settings.redirect, settings.redirect_code = _url(value), 302
+    settings.redirect = _url(value)
+    settings.redirect_code = 302
 
 
 def _redirect_code(settings: Settings, value: str) -> None:

@@ -41,7 +41,8 @@ class TakenRanges:
 
     def count(self, block: Network) -> int:
         """Returns how many taken ranges overlap a range."""
-        first, last = int(block[0]), int(block[-1])
+        first = int(block[0])
+        last = int(block[-1])
         return sum(
             bisect_right(starts, last) - bisect_right(starts, first - size)
             for (version, size), starts in self._starts.items()
@@ -60,7 +61,9 @@ class TakenRanges:
         """
         if cluster in self._full:
             return None
-        prefix, base, end = node_prefix(cluster), int(cluster[0]), int(cluster[-1])
+        prefix = node_prefix(cluster)
+        base = int(cluster[0])
+        end = int(cluster[-1])
         size = 1 << (cluster.max_prefixlen - prefix)
         after = next((int(each[0]) // size * size + size for each in last if each[0] in cluster), base)
         for start in (after, base):

@@ -83,12 +83,14 @@ def ready_endpoints(
     is_usable: Callable[[discovery.Endpoint], bool] = is_ready,
 ) -> list[Place]:
     """Returns where a port of the Service leads. A pod with addresses of two families stands once."""
-    namespaces, found = ("", service.metadata.namespace), dict[tuple[str, int], Place]()
+    namespaces = ("", service.metadata.namespace)
+    found = dict[tuple[str, int], Place]()
     for slice_ in sorted(slices, key=lambda each: [each.addressType] != service.spec.ipFamilies[:1]):
         for port in (each.port for each in slice_.ports if each.name == port_name and each.port):
             for endpoint in slice_.endpoints:
                 if endpoint.addresses and is_usable(endpoint):
-                    address, reference = endpoint.addresses[0], endpoint.targetRef
+                    address = endpoint.addresses[0]
+                    reference = endpoint.targetRef
                     pod = (
                         reference.name
                         if reference.kind == "Pod" and reference.namespace in namespaces

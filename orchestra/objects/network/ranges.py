@@ -172,7 +172,8 @@ def parse_pool(text: str) -> list[Span]:
 def _span(word: str) -> Span:
     if "/" in word:
         block = _network(word)
-        first, last = block[0], block[-1]
+        first = block[0]
+        last = block[-1]
         # The CIDR is only a part of a LAN. So an end of it is left out only if it looks like the LAN's
         # network or broadcast address.
         if block.num_addresses > 2 and first.packed[-1] == 0 and (block.version == 4 or not first.packed[-2]):
@@ -185,12 +186,14 @@ def _span(word: str) -> Span:
             raise ValueError(
                 f'"{word[:96]}" is not an address, a CIDR or a range such as 192.168.1.240-192.168.1.250'
             )
-        first, last = ip_address(ends[0]), ip_address(ends[-1])
+        first = ip_address(ends[0])
+        last = ip_address(ends[-1])
     if first.version != last.version or int(first) > int(last):
         raise ValueError(f"{word} must go from a lower to a higher address of one IP family")
     for part in summarize_address_range(first, last):
         # Loopback addresses serve a cluster on one machine.
-        if (what := special_use(part)) and not part.is_loopback:
+        what = special_use(part)
+        if what and not part.is_loopback:
             raise ValueError(f"{word} has {what} addresses: use free addresses of the nodes' network")
     return first, last
 
@@ -202,7 +205,8 @@ def pool_networks(text: str) -> list[Network]:
 
 def conflict(ranges: ClusterRanges) -> str:
     """Why the ranges do not go together, "" if they do."""
-    pods, services = ("pod range", ranges.pods), ("service range", ranges.services)
+    pods = ("pod range", ranges.pods)
+    services = ("service range", ranges.services)
     pool = ("load balancer pool", pool_networks(ranges.pool))
     for (what, blocks), (other, others) in ((services, pods), (pool, pods), (pool, services)):
         for block in others:

@@ -8,8 +8,13 @@ from orchestra.base.records import dataclass
 from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"
-WAITING, DRAINING, REBOOTING, RETURNING = "Waiting", "Draining", "Rebooting", "Returning"
-DONE, FAILED, CANCELLED = "Done", "Failed", "Cancelled"
+WAITING = "Waiting"
+DRAINING = "Draining"
+REBOOTING = "Rebooting"
+RETURNING = "Returning"
+DONE = "Done"
+FAILED = "Failed"
+CANCELLED = "Cancelled"
 UNDER_WAY: Final = (DRAINING, REBOOTING, RETURNING)
 ENDED: Final = (DONE, FAILED, CANCELLED)
 

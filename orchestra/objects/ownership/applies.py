@@ -67,7 +67,8 @@ def applied(
 
     force: takes fields from their owners. Raises: Conflict, BadRequest for a value that does not decode.
     """
-    form, layout = scope.form, layout_in(scope.form)
+    form = scope.form
+    layout = layout_in(scope.form)
     if live is not None and not entries:
         entries = updated(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
     before = _json(form, live)

@@ -8,7 +8,8 @@ from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.values import Changes
 from orchestra.pb import meta
 
-APPLY, UPDATE = "Apply", "Update"
+APPLY = "Apply"
+UPDATE = "Update"
 FIELDS_TYPE: Final = "FieldsV1"
 # With more Update entries than this, the oldest ones are joined under the name ANCIENT.
 UPDATES_MAX: Final = 10

@@ -11,7 +11,8 @@ from orchestra.objects.ownership.values import changes, fields_of, mistakes
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 # The default managers of `kubectl apply --server-side` and `orchestra apply --server-side`.
-KUBECTL, ORCHESTRA = "kubectl", "orchestra"
+KUBECTL = "kubectl"
+ORCHESTRA = "orchestra"
 
 _ANNOTATIONS_BYTES_MAX: Final = 256 << 10
 _ANNOTATION: Final[FieldSet] = {"f:metadata": {"f:annotations": {f"f:{LAST_APPLIED}": {}}}}
@@ -41,7 +42,8 @@ def _last(form: Form, live: dict[str, Any]) -> dict[str, Any] | None:
 
 def unchanged_fields(form: Form, live: dict[str, Any]) -> FieldSet:
     """The fields that still are as a client applied them. kubectl may take these without force."""
-    last, layout = _last(form, live), layout_in(form)
+    last = _last(form, live)
+    layout = layout_in(form)
     if last is None:
         return {}
     return sets.difference(fields_of(layout, last), sets.union(*changes(layout, last, live)))

@@ -36,7 +36,8 @@ _HEAD: Final = struct.Struct("<qI")
 _LENGTH: Final = struct.Struct("<I")
 _TRAILER_BYTES: Final = _LENGTH.size + len(_END)
 # Raw deflate with a window of 8 KiB and small tables, which is several times quicker to set up.
-_WINDOW, _MEMORY_LEVEL = -13, 5
+_WINDOW = -13
+_MEMORY_LEVEL = 5
 _MANAGED_FIELDS_TAG: Final = b"\x8a\x01"
 _DAMAGED: Final = (ValueError, struct.error, zlib.error, DecodeError)
 
@@ -156,7 +157,8 @@ def public(obj: Any) -> Any:
 
 
 def _records(pack: bytes) -> Iterator[tuple[int, bytes]]:
-    at, end = 0, len(pack) - _TRAILER_BYTES
+    at = 0
+    end = len(pack) - _TRAILER_BYTES
     while at < end:
         seconds, size = _HEAD.unpack_from(pack, at)
         at += _HEAD.size + size

@@ -66,7 +66,9 @@ UNOWNED: Final = (
 )
 _UNOWNED: Final = named("metadata", *(f"metadata.{name}" for name in UNOWNED))
 
-_METADATA, _SPEC, _STATUS = named("metadata"), named("spec"), named("status")
+_METADATA = named("metadata")
+_SPEC = named("spec")
+_STATUS = named("status")
 _ALL_BUT_STATUS: Final = named("metadata", "spec")
 # What a write ignores, by subresource and kind, where that is not just the other half of the object.
 _IGNORED: Final = {

@@ -39,9 +39,12 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
         return {**contents[0], "metadata": metadata[0]}, {**contents[1], "metadata": metadata[1]}
     left: dict[str, Any] = {}
     right: dict[str, Any] = {}
-    before, after = dict(old.ListFields()), dict(new.ListFields())
+    before = dict(old.ListFields())
+    after = dict(new.ListFields())
     for descriptor in before | after:
-        was, now, field = before.get(descriptor), after.get(descriptor), schema.direct[descriptor.number]
+        was = before.get(descriptor)
+        now = after.get(descriptor)
+        field = schema.direct[descriptor.number]
         name = field.name
         if name == "managedFields" or was == now:
             continue

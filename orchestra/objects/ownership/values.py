@@ -131,9 +131,11 @@ def changes(layout: Layout, old: Any, new: Any) -> Changes:
     found = Changes({}, {})
     if layout.expected == "list":
         inner = layout.member("")
-        before, after = _by_step(layout, old), _by_step(layout, new)
+        before = _by_step(layout, old)
+        after = _by_step(layout, new)
         for step in before.keys() | after.keys():
-            was, now = before.get(step, [_ABSENT]), after.get(step, [_ABSENT])
+            was = before.get(step, [_ABSENT])
+            now = after.get(step, [_ABSENT])
             if was == now:
                 continue
             if len(was) == len(now) == 1:
@@ -145,9 +147,11 @@ def changes(layout: Layout, old: Any, new: Any) -> Changes:
             if now[0] is not _ABSENT:
                 found.written[step] = _all(inner, now[0]) if len(now) == 1 else {}
         return found
-    old, new = old or {}, new or {}
+    old = old or {}
+    new = new or {}
     for name in old.keys() | new.keys():
-        was, now = old.get(name, _ABSENT), new.get(name, _ABSENT)
+        was = old.get(name, _ABSENT)
+        now = new.get(name, _ABSENT)
         if was != now:
             _compare(layout.member(name), was, now, f"f:{name}", found)
     return found
@@ -198,7 +202,8 @@ def merged(layout: Layout, live: Any, applied: Any) -> Any:
 
 def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[Any]:
     """The applied items keep their order, and the others stay as near to their neighbours as they can."""
-    inner, present = layout.member(""), _by_step(layout, live)
+    inner = layout.member("")
+    present = _by_step(layout, live)
     wanted = {layout.step(item): item for item in applied}
     left = deque((layout.step(item), item) for item in live)
     right = deque(wanted)

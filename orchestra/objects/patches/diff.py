@@ -139,7 +139,8 @@ def _diff_items(
     field: Field, patch: dict[str, Any], key: str, original: list[Any], wanted: list[Any], present: list[Any]
 ) -> None:
     merge_key = field.merge_key
-    wanted_items, current_items = _by_merge_key(merge_key, wanted), _by_merge_key(merge_key, present)
+    wanted_items = _by_merge_key(merge_key, wanted)
+    current_items = _by_merge_key(merge_key, present)
     if wanted_items is None or current_items is None:
         values = plain_copy(wanted)
         if not same(values, present):

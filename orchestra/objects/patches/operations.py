@@ -107,7 +107,8 @@ class _Patched:
         """Returns the object or list in which the last step of a path is looked up."""
         if not path:
             raise Invalid(f"{where}: the whole object can only be tested or replaced")
-        value, name = self.document, ""
+        value = self.document
+        name = ""
         for name in path[:-1]:
             if isinstance(value, list):
                 value = value[_index(name, len(value), where)]

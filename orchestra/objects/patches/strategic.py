@@ -180,7 +180,8 @@ def _merge_ordered(
         raise BadRequest(f"{order_path}: the items of this field are not merged")
     if key and any(not isinstance(item, dict) or key not in item for item in order):
         raise BadRequest(f'{order_path}: expected objects with "{key}"')
-    current, changes = target.get(name, []), patch.get(name, [])
+    current = target.get(name, [])
+    changes = patch.get(name, [])
     if not isinstance(current, list) or not isinstance(changes, list):
         raise BadRequest(f"{_at(path, name)}: expected a list")
     identify = _identity_by(key)
@@ -188,7 +189,8 @@ def _merge_ordered(
     if name not in patch:
         items = original = current
     elif name not in target:
-        items, original = _as_new_value(changes), []
+        items = _as_new_value(changes)
+        original = []
     else:
         items, original = _merge_list(field, current, changes, _at(path, name))
     patch.pop(name, None)

@@ -7,7 +7,10 @@ MaxDNSSearchListChars.
 from orchestra.objects import names
 from orchestra.pb import core
 
-NAMESERVERS_MAX, SEARCHES_MAX, SEARCH_LINE_MAX, DOMAIN_MAX = 3, 32, 2048, 253
+NAMESERVERS_MAX = 3
+SEARCHES_MAX = 32
+SEARCH_LINE_MAX = 2048
+DOMAIN_MAX = 253
 HOSTNAME_MAX = 64
 DEFAULT_DOMAIN = "cluster.local"
 

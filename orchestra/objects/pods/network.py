@@ -9,7 +9,9 @@ from orchestra.pb import core
 NETWORK_LABEL: Final = "orchestra.dev/network"
 # These are the label's values. With PODS, pods have addresses of their own. With VXLAN they have too, but
 # other nodes reach them only through VXLAN. With HOST, pods share the node's network.
-PODS, VXLAN, HOST = "pods", "vxlan", "host"
+PODS = "pods"
+VXLAN = "vxlan"
+HOST = "host"
 # This condition of a node is True while new pods get addresses of their own, the kernel serves Services, and
 # packets get through.
 POD_NETWORK: Final = "PodNetwork"

@@ -79,7 +79,8 @@ def _pod_or_containers(spec: core.PodSpec, is_wrong: Callable[[Any], object]) ->
 
 def _host(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_Finding]:
     """The checks of the level baseline that look outside of security contexts."""
-    spec, annotations = pod.spec, sorted(pod.metadata.annotations.items())
+    spec = pod.spec
+    annotations = sorted(pod.metadata.annotations.items())
     shared = [f"{field}=true" for field in ("hostNetwork", "hostPID", "hostIPC") if getattr(spec, field)]
     yield "host namespaces", ", ".join(shared), ""
     yield (
@@ -150,7 +151,8 @@ def _baseline(spec: core.PodSpec) -> Iterator[_Finding]:
 
 
 def _restricted(spec: core.PodSpec) -> Iterator[_Finding]:
-    shared, must = spec.securityContext, "must set securityContext."
+    shared = spec.securityContext
+    must = "must set securityContext."
     who = _containers(
         spec, lambda own: own.allowPrivilegeEscalation or not own.HasField("allowPrivilegeEscalation")
     )

@@ -15,7 +15,8 @@ FROM_FILE: Final = "file"
 # How the uid of a pod begins that an agent makes for its proxy. No uid of the API or of a file begins so.
 PROXY_UID: Final = "proxy"
 # How the names of those pods begin. Only an ordinary user's node with a pod network has the second.
-PROXY, RELAY = "orchestra-proxy", "orchestra-relay"
+PROXY = "orchestra-proxy"
+RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253
 
 

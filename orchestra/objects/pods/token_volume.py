@@ -22,12 +22,14 @@ def _source() -> core.VolumeSource:
     made.projected.defaultMode = 0o644
     sources = made.projected.sources
     token = sources.add().serviceAccountToken
-    token.path, token.expirationSeconds = pod_account.TOKEN, 3607
+    token.path = pod_account.TOKEN
+    token.expirationSeconds = 3607
     authorities = sources.add().configMap
     authorities.localObjectReference.name = ROOT_CA
     authorities.items.add(key=pod_account.AUTHORITIES, path=pod_account.AUTHORITIES)
     namespace = sources.add().downwardAPI.items.add(path=pod_account.NAMESPACE).fieldRef
-    namespace.apiVersion, namespace.fieldPath = "v1", "metadata.namespace"
+    namespace.apiVersion = "v1"
+    namespace.fieldPath = "metadata.namespace"
     return made
 
 
@@ -53,7 +55,8 @@ def named(spec: core.PodSpec) -> core.Volume | None:
 
 def mount(spec: core.PodSpec, name: str) -> None:
     """Mounts the token in each container that has nothing in its place. `name` is for a new volume."""
-    present, is_used = named(spec), False
+    present = named(spec)
+    is_used = False
     if present is not None:
         name = present.name
     for container in (*spec.initContainers[:], *spec.containers[:]):

@@ -40,7 +40,8 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
 def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
     """Adds the default tolerations that the pod has no own ones for. An update gets only those of `old`."""
     tolerations = pod.spec.tolerations
-    given, before = tolerations[:], [] if old is None else old.spec.tolerations[:]
+    given = tolerations[:]
+    before = [] if old is None else old.spec.tolerations[:]
     for default in _DEFAULTS:
         is_covered = any(each.key in ("", default.key) and each.effect in ("", "NoExecute") for each in given)
         if not is_covered and (old is None or default in before):

@@ -32,6 +32,7 @@ def _quantity(name: str, amount: int) -> Quantity:
 
 def shortest(amount: Quantity) -> Quantity:
     """The amount with the suffix that reads best, so that a sum does not depend on the order of its parts."""
-    decimal, binary = Quantity(amount.nanos), quantity_of_bytes(amount.value())
+    decimal = Quantity(amount.nanos)
+    binary = quantity_of_bytes(amount.value())
     is_large = amount.value() >= 1 << 20
     return binary if is_large and binary == amount and len(str(binary)) < len(str(decimal)) else decimal

@@ -72,7 +72,8 @@ def _replicas(pods: Iterable[core.Pod], lookup: Lookup, custom: Mapping[str, int
             continue
         named = scalable_controller(pod)
         if named is not None and (owner := lookup(*named)) is not None:
-            if (above := scalable_controller(owner)) is not None and above[0] is DEPLOYMENT:
+            above = scalable_controller(owner)
+            if above is not None and above[0] is DEPLOYMENT:
                 owner = lookup(*above) or owner
             replicas[owner.metadata.uid] = owner.spec.replicas
             seen.update(each.uid for each in references if each.controller)
@@ -124,7 +125,8 @@ def status_of(
         reason, message = _SYNC_FAILED, str(error)
     else:
         status.disruptionsAllowed = max(0, status.currentHealthy - status.desiredHealthy)
-        reason, message = "SufficientPods" if status.disruptionsAllowed else "InsufficientPods", ""
+        reason = "SufficientPods" if status.disruptionsAllowed else "InsufficientPods"
+        message = ""
     status.conditions.extend(each for each in budget.status.conditions if each.type != _ALLOWED)
     status.conditions.append(_condition(budget, str(status.disruptionsAllowed > 0), reason, message, now_ns))
     return status
@@ -171,6 +173,8 @@ def mark_disrupted(pod: core.Pod, reason: str, message: str, now_ns: int) -> Non
     found = next((each for each in pod.status.conditions if each.type == _DISRUPTION_TARGET), None)
     condition = found or pod.status.conditions.add(type=_DISRUPTION_TARGET)
     if condition.status != "True":
-        condition.status, condition.reason, condition.message = "True", reason, message
+        condition.status = "True"
+        condition.reason = reason
+        condition.message = message
         condition.observedGeneration = pod.metadata.generation
         condition.lastTransitionTime.CopyFrom(time_from_ns(now_ns))

@@ -91,7 +91,8 @@ def _problems(item: core.LimitRangeItem, requests: Amounts, limits: Amounts) -> 
             yield f"maximum {name} usage per {item.type} is {most}, but {upper} is {given}"
     for name, ratio in parsed(item.maxLimitRequestRatio).items():
         rule = f"{name} max limit to request ratio per {item.type} is {ratio.nanos / NANO:g}"
-        request, limit = requests.get(name), limits.get(name)
+        request = requests.get(name)
+        limit = limits.get(name)
         if not request or not limit:
             yield f"{rule}, but {'limit' if request else 'request'} is not set"
         elif limit.nanos * NANO > ratio.nanos * request.nanos:

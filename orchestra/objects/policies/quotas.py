@@ -165,7 +165,8 @@ class Tally:
     """The running sum of what the objects of one kind use of a quota."""
 
     def __init__(self, quota: core.ResourceQuota, kind: Kind) -> None:
-        self._quota, self._kind = quota, kind
+        self._quota = quota
+        self._kind = kind
         # How many objects it has counted.
         self.size = 0
         self._used = total(quota, kind, (), 0)

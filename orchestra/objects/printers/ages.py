@@ -12,7 +12,8 @@ def duration(seconds: int) -> str:
         return "0s"
     if seconds < 120:
         return f"{seconds}s"
-    minutes, hours = seconds // 60, seconds // 3600
+    minutes = seconds // 60
+    hours = seconds // 3600
     if minutes < 10:
         return _two(minutes, "m", seconds % 60, "s")
     if minutes < 180:

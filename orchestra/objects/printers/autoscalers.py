@@ -8,7 +8,8 @@ from orchestra.pb import autoscaling_v2 as v2
 
 def describe_autoscaler(out: Description, obj: v2.HorizontalPodAutoscaler) -> None:
     """Writes all but the events."""
-    spec, status = obj.spec, obj.status
+    spec = obj.spec
+    status = obj.status
     out.metadata(obj.metadata)
     out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
     out.field("Reference", f"{spec.scaleTargetRef.kind}/{spec.scaleTargetRef.name}")

@@ -49,7 +49,8 @@ def describe_fields(
     for name in sorted(values):
         field = schema.by_name.get(name) if schema is not None else None
         inside = field.schema if field is not None and not field.mapping else None
-        label, value = words(name) if schema is not None else name, values[name]
+        label = words(name) if schema is not None else name
+        value = values[name]
         if isinstance(value, Mapping):
             out.line(f"{label}:", level)
             if field is not None and field.mapping and field.schema is not None:

@@ -25,5 +25,6 @@ def follow(node: Node, text: str, *, brackets: bool = True) -> tuple[Path, Node]
         if child is None:
             raise ValueError("does not refer to a valid field")
         steps.append(name if node.properties else MapKey(name))
-        node, at = child, found.end()
+        node = child
+        at = found.end()
     return tuple(steps), node

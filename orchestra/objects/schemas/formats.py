@@ -41,7 +41,8 @@ def _duration(text: str) -> bool:
     """A duration of Go, or a text with an amount and a unit somewhere in it: `3 days`."""
     if re.fullmatch(r"[+-]?(?:0|(?:(?:\d++\.?\d*+|\.\d++)(?:ns|us|µs|μs|ms|s|m|h))++)", text, re.ASCII):
         return True
-    short, long = "ns|us|µs|ms|s|m|h|hr|d|w|wk", "nano|micro|milli|sec|min|hour|day|week"
+    short = "ns|us|µs|ms|s|m|h|hr|d|w|wk"
+    long = "nano|micro|milli|sec|min|hour|day|week"
     return re.search(rf"\d\s*+(?:(?:{short})(?![a-zµ])|{long})", text, re.ASCII | re.IGNORECASE) is not None
 
 
@@ -111,9 +112,11 @@ def _uri(text: str) -> bool:
 def _email(text: str) -> bool:
     """An address of RFC 5322, alone or after a name: `Ann <ann@example.com>`."""
     atom = r"[^\x00-\x20\x7f()<>\[\]:;@\\,.\"]++"
-    dotted, quoted = rf"{atom}(?:\.{atom})*+", r'"(?:[^"\\\x00-\x08\x0a-\x1f\x7f]|\\.)++"'
+    dotted = rf"{atom}(?:\.{atom})*+"
+    quoted = r'"(?:[^"\\\x00-\x08\x0a-\x1f\x7f]|\\.)++"'
     address = rf"(?:{dotted}|{quoted})@[ \t]*+(?:{dotted}|\[[0-9A-Fa-f:.]++\])"
-    name, comment = rf'(?:{atom}|{quoted}|""|[. \t])*+', r"(?:[ \t]*+\([^()]*+\))*+"
+    name = rf'(?:{atom}|{quoted}|""|[. \t])*+'
+    comment = r"(?:[ \t]*+\([^()]*+\))*+"
     return (
         re.fullmatch(rf"(?:{address}|{name}{comment}[ \t]*+<{address}>){comment}", text.strip(" \t"))
         is not None

@@ -150,7 +150,8 @@ def compile_node(props: Props) -> Node:
 
 
 def _build(props: Props) -> Node:
-    node, limits = Node(), dict[str, Any]()
+    node = Node()
+    limits = dict[str, Any]()
     for field, value in props.ListFields():
         match field.name:
             case "description":
@@ -176,7 +177,8 @@ def _build(props: Props) -> Node:
             case "xKubernetesEmbeddedResource":
                 node.embedded = value
             case "xKubernetesIntOrString":
-                node.int_or_string, node.accepted = True, (int, str)
+                node.int_or_string = True
+                node.accepted = (int, str)
             case "xKubernetesListType":
                 node.list_type = intern(value)
             case "xKubernetesListMapKeys":

@@ -47,7 +47,8 @@ def compiled_rules(node: Node, is_root: bool, effort: Effort) -> tuple[Compiled,
 
 def steps_to_compile(root: Node) -> int:
     """The steps that the rules of a schema still need, so that too many are refused before the first."""
-    seen, pending = {root}, [root]
+    seen = {root}
+    pending = [root]
     for node in pending:
         below = {
             each for each in (*node.properties.values(), node.values, node.items) if each and each.has_rules

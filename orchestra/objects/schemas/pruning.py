@@ -26,7 +26,8 @@ class Pruner:
 
     def fields(self, node: Node, value: dict[str, Any], link: Link, keeps: bool, whole: bool) -> None:
         """Prunes an object. keeps: unknown fields stay. whole: it has an apiVersion, a kind and metadata."""
-        properties, other = node.properties, node.values
+        properties = node.properties
+        other = node.values
         dropped = []
         for key, item in value.items():
             if whole and key in OWN_FIELDS:

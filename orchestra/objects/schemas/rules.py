@@ -53,7 +53,8 @@ class RuleRunner:
             for compiled in compiled_rules(node, link is None, self._effort):
                 self._evaluate(compiled, node, value, link, old, around)
         if type(value) is dict:
-            properties, other = node.properties, node.values
+            properties = node.properties
+            other = node.values
             for key, item in value.items():
                 child = properties.get(key, other)
                 if child is not None and child.has_rules:
@@ -66,11 +67,13 @@ class RuleRunner:
     def _evaluate(
         self, compiled: Compiled, node: Node, value: Any, link: Link, old: Any, around: _Correlated
     ) -> None:
-        rule, program = compiled.rule, compiled.program
+        rule = compiled.rule
+        program = compiled.program
         if isinstance(program, str):
             self._add(Fault(link, INVALID, node.type, f"rule compile error: {program}"))
             return
-        values, has_old = {"self": value}, old is not ABSENT and old is not None
+        values = {"self": value}
+        has_old = old is not ABSENT and old is not None
         if rule.optional_old_self:
             values["oldSelf"] = cel.Optional(old) if has_old else cel.NONE
         elif "oldSelf" in program.variables:
@@ -110,7 +113,8 @@ class RuleRunner:
 
     def _message(self, compiled: Compiled, values: dict[str, Any], node: Node, link: Link) -> str:
         """The result of the messageExpression if that is one line, else the rule's message."""
-        rule, text = compiled.rule, ""
+        rule = compiled.rule
+        text = ""
         try:
             if isinstance(compiled.message, cel.Program):
                 text = compiled.message.evaluate(values, self._effort.budget).strip()

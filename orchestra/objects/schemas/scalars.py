@@ -76,11 +76,13 @@ def number_faults(limits: Limits, value: float, link: Link) -> Iterator[Fault]:
         elif not _is_multiple(value, factor):
             yield should(link, value, f"be a multiple of {_text(factor)}")
     if limits.minimum is not None:
-        least, strictly = cut(limits.minimum), limits.exclusiveMinimum
+        least = cut(limits.minimum)
+        strictly = limits.exclusiveMinimum
         if value < least or (strictly and value == least):
             yield should(link, value, f"be greater than {'' if strictly else 'or equal to '}{_text(least)}")
     if limits.maximum is not None:
-        most, strictly = cut(limits.maximum), limits.exclusiveMaximum
+        most = cut(limits.maximum)
+        strictly = limits.exclusiveMaximum
         if value > most or (strictly and value == most):
             yield should(link, value, f"be less than {'' if strictly else 'or equal to '}{_text(most)}")
 

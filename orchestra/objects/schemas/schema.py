@@ -116,7 +116,10 @@ class _Validation:
     __slots__ = ("_comparison", "_effort", "_obj", "_old", "_root", "_status_only")
 
     def __init__(self, root: Node, obj: Any, old: Any, status_only: bool) -> None:
-        self._root, self._obj, self._old, self._status_only = root, obj, old, status_only
+        self._root = root
+        self._obj = obj
+        self._old = old
+        self._status_only = status_only
         self._effort = Effort()
         self._comparison = Comparison()
 

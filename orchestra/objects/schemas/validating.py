@@ -53,10 +53,12 @@ class Validator:
 
     def check(self, node: Node, value: Any, link: Link, old: Any = ABSENT) -> None:
         """Checks a value and all below it. Below the root, a value that equals the old one has no faults."""
-        before, kind = self._found, type(value)
+        before = self._found
+        kind = type(value)
         if kind is int and not INTEGER_MIN <= value <= INTEGER_MAX:
             # JSON has a large float without a fraction, and Go's clients could not read it as an integer.
-            value, kind = number(value), float
+            value = number(value)
+            kind = float
         if kind not in node.accepted and node.accepted:
             self._other_type(node, value, link)
         if node.limits is not NO_LIMITS:
@@ -94,7 +96,8 @@ class Validator:
             self._add(wrong_type(link, wanted, _TYPE_NAMES.get(kind, kind.__name__)))
 
     def _fields(self, node: Node, value: dict[str, Any], link: Link, old: Any) -> None:
-        properties, other = node.properties, node.values
+        properties = node.properties
+        other = node.values
         self._spend(len(value))
         if node.additional is False:
             for key in value:
@@ -207,7 +210,9 @@ class Validator:
 
     def _try(self, nodes: tuple[Node, ...], value: Any, link: Link, enough: int) -> tuple[int, list[Fault]]:
         """Counts the schemas that a value meets, and returns its faults against the nearest other one."""
-        passed, nearest, most = 0, [], -1
+        passed = 0
+        nearest = []
+        most = -1
         for node in nodes:
             before = self._found
             self._spend(3)
@@ -215,7 +220,8 @@ class Validator:
             if self._found == before:
                 passed += 1
             elif (said := self._reach(node, value)) > most:
-                nearest, most = self.faults[before:], said
+                nearest = self.faults[before:]
+                most = said
             self._forget(before)
             if passed == enough:
                 break

@@ -158,7 +158,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
     def validate_create(self, found: Findings, obj: Request) -> None:
         from orchestra.objects.certificate_requests import applicant_of
 
-        spec, seen = obj.spec, set[str]()
+        spec = obj.spec
+        seen = set[str]()
         try:
             if len(spec.request) > _REQUEST_BYTES_MAX:
                 found.too_long("spec.request", _REQUEST_BYTES_MAX)

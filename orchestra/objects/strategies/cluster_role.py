@@ -24,7 +24,8 @@ class ClusterRoleStrategy(role.RoleStrategy):
 
     def validate(self, found: Findings, obj: rbac.ClusterRole) -> None:
         super().validate(found, obj)
-        path, selectors = "aggregationRule.clusterRoleSelectors", obj.aggregationRule.clusterRoleSelectors
+        path = "aggregationRule.clusterRoleSelectors"
+        selectors = obj.aggregationRule.clusterRoleSelectors
         if obj.HasField("aggregationRule") and not selectors:
             found.required(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
         for index, selector in enumerate(selectors):

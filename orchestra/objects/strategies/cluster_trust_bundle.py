@@ -32,7 +32,9 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     def validate(self, found: Findings, obj: ClusterTrustBundle) -> None:
         from orchestra.objects.certificate_requests import bundle_problem
 
-        name, signer, pem = obj.metadata.name, obj.spec.signerName, obj.spec.trustBundle
+        name = obj.metadata.name
+        signer = obj.spec.signerName
+        pem = obj.spec.trustBundle
         prefix = signer and signer.replace("/", ":") + ":"
         if signer:
             found.check("spec.signerName", signer, names.signer_name)

@@ -65,8 +65,10 @@ class CronJobStrategy(Strategy[batch.CronJob]):
     def validate(self, found: Findings, obj: batch.CronJob) -> None:
         from orchestra.objects.validation.jobs import validate_job_spec
 
-        spec, template = obj.spec, obj.spec.jobTemplate
-        if len(name := obj.metadata.name) > _NAME_LENGTH_MAX:
+        spec = obj.spec
+        template = obj.spec.jobTemplate
+        name = obj.metadata.name
+        if len(name) > _NAME_LENGTH_MAX:
             found.invalid("metadata.name", name, f"must be no more than {_NAME_LENGTH_MAX} characters")
         _validate_schedule(found, spec)
         found.one_of("spec.concurrencyPolicy", spec.concurrencyPolicy, ("Allow", "Forbid", "Replace"))
@@ -83,7 +85,8 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         from orchestra.objects.validation.metadata import validate_annotations, validate_labels
         from orchestra.objects.validation.warnings import template_warnings
 
-        found, template = Findings(), obj.spec.jobTemplate
+        found = Findings()
+        template = obj.spec.jobTemplate
         if is_indexed(template.spec):
             _validate_indexed_name(found, obj.metadata.name, template.spec)
         validate_labels(found, template.metadata.labels, "spec.jobTemplate.metadata.labels")
@@ -113,7 +116,8 @@ class CronJobStrategy(Strategy[batch.CronJob]):
     def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
-        spec, last = obj.spec, obj.status.lastScheduleTime
+        spec = obj.spec
+        last = obj.status.lastScheduleTime
         out.metadata(obj.metadata)
         out.field("Schedule", spec.schedule)
         out.field("Time Zone", spec.timeZone or "UTC")

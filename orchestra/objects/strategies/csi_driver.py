@@ -53,7 +53,8 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         audiences = set[str]()
         for path, request in each("spec.tokenRequests", spec.tokenRequests):
             found.unique(f"{path}.audience", request.audience, audiences)
-            seconds, at = request.expirationSeconds, f"{path}.expirationSeconds"
+            seconds = request.expirationSeconds
+            at = f"{path}.expirationSeconds"
             if request.HasField("expirationSeconds") and seconds < _TOKEN_SECONDS_MIN:
                 found.invalid(at, seconds, "may not specify a duration less than 10 minutes")
             elif seconds > 2**32:

@@ -185,7 +185,8 @@ def _approval(found: Findings, definition: Definition) -> None:
     """Kubernetes keeps its own domains for APIs that its project has reviewed."""
     if not f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
         return
-    path, text = f"metadata.annotations[{_APPROVAL}]", definition.metadata.annotations.get(_APPROVAL, "")
+    path = f"metadata.annotations[{_APPROVAL}]"
+    text = definition.metadata.annotations.get(_APPROVAL, "")
     detail = f'protected groups must have approval annotation "{_APPROVAL}"'
     if present(found, path, text, detail) and not text.startswith("unapproved") and not _is_url(text):
         found.invalid(path, text, f'{detail} with either a URL or a reason starting with "unapproved"')
@@ -215,7 +216,8 @@ def _names(found: Findings, given: apiextensions.CustomResourceDefinitionNames, 
 def _version(found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
     found.check(f"{path}.name", version.name, names.dns_1035_label)
     if version.HasField("deprecationWarning"):
-        text, at = version.deprecationWarning, f"{path}.deprecationWarning"
+        text = version.deprecationWarning
+        at = f"{path}.deprecationWarning"
         if not version.deprecated:
             found.invalid(at, text, "can only be set for deprecated versions")
         elif not 0 < len(text.encode()) <= _WARNING_LENGTH_MAX or not text.isprintable():
@@ -250,7 +252,8 @@ def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale,
 
 def _conversion(found: Findings, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
     found.one_of(f"{path}.strategy", conversion.strategy, ("None", "Webhook"), optional=False)
-    webhook, path = conversion.webhook, f"{path}.webhook"
+    webhook = conversion.webhook
+    path = f"{path}.webhook"
     if conversion.strategy != "Webhook":
         for field, _ in webhook.ListFields():
             found.forbidden(f"{path}.{field.name}", "should not be set when strategy is not set to Webhook")

@@ -94,7 +94,8 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     def validate(self, found: Findings, obj: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workloads import validate_template_and_selector
 
-        spec, strategy = obj.spec, obj.spec.updateStrategy
+        spec = obj.spec
+        strategy = obj.spec.updateStrategy
         validate_template_and_selector(found, spec)
         _validate_selected_labels(found, obj)
         found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
@@ -125,7 +126,8 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             )
 
     def row(self, obj: apps.DaemonSet, now_ns: int) -> list[str]:
-        status, pod = obj.status, obj.spec.template.spec
+        status = obj.status
+        pod = obj.spec.template.spec
         return [
             obj.metadata.name,
             str(status.desiredNumberScheduled),

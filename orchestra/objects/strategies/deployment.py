@@ -135,7 +135,8 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     def describe(self, out: Description, obj: apps.Deployment, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.containers import describe_template, int_or_string_text
 
-        spec, status = obj.spec, obj.status
+        spec = obj.spec
+        status = obj.status
         out.name(obj.metadata)
         out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)
@@ -152,10 +153,8 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         out.field("MinReadySeconds", spec.minReadySeconds)
         if spec.strategy.HasField("rollingUpdate"):
             rolling = spec.strategy.rollingUpdate
-            unavailable, surge = (
-                int_or_string_text(rolling.maxUnavailable),
-                int_or_string_text(rolling.maxSurge),
-            )
+            unavailable = int_or_string_text(rolling.maxUnavailable)
+            surge = int_or_string_text(rolling.maxSurge)
             out.field("RollingUpdateStrategy", f"{unavailable} max unavailable, {surge} max surge")
         describe_template(out, spec.template)
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)

@@ -32,7 +32,8 @@ class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
     def prepare_update(
         self, new: resource.DeviceTaintRule, old: resource.DeviceTaintRule, now_ns: int
     ) -> None:
-        taint, before = new.spec.taint, old.spec.taint
+        taint = new.spec.taint
+        before = old.spec.taint
         if taint.HasField("timeAdded"):
             return
         if (taint.key, taint.value, taint.effect) == (before.key, before.value, before.effect):

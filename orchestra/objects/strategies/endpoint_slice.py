@@ -181,7 +181,8 @@ def _short_name(name: str) -> str | None:
 
 def _validate_hints(found: Findings, hints: discovery.EndpointHints, path: str) -> None:
     for field, check in (("forZones", names.label_value), ("forNodes", names.dns_subdomain)):
-        items, seen = getattr(hints, field), set[str]()
+        items = getattr(hints, field)
+        seen = set[str]()
         found.at_most(f"{path}.{field}", len(items), _HINTS_MAX)
         for index, item in enumerate(items):
             found.check(f"{path}.{field}[{index}].name", item.name, check)

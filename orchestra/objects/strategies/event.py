@@ -45,7 +45,8 @@ class EventStrategy(Strategy[core.Event]):
     docs = DOCS
 
     def validate(self, found: Findings, obj: core.Event) -> None:
-        namespace, about = obj.metadata.namespace, obj.involvedObject.namespace
+        namespace = obj.metadata.namespace
+        about = obj.involvedObject.namespace
         # Events with an eventTime have the newer form, which may be kept apart from its object.
         is_new = bool(obj.eventTime.seconds)
         if not about and namespace not in _CLUSTER_NAMESPACES:
@@ -61,7 +62,8 @@ class EventStrategy(Strategy[core.Event]):
         last = since(obj.lastTimestamp, now_ns) if obj.HasField("lastTimestamp") else first
         count = obj.count or 1
         if obj.HasField("series"):
-            last, count = since(obj.series.lastObservedTime, now_ns), obj.series.count
+            last = since(obj.series.lastObservedTime, now_ns)
+            count = obj.series.count
         source = obj.source.component or obj.reportingComponent
         host = obj.source.host or obj.reportingInstance
         return [
@@ -93,7 +95,8 @@ class EventStrategy(Strategy[core.Event]):
 def _validate_newer_form(found: Findings, obj: core.Event) -> None:
     found.check_required("reportingComponent", obj.reportingComponent, names.qualified_name)
     for field, limit in (("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)):
-        if len(text := getattr(obj, field)) > limit:
+        text = getattr(obj, field)
+        if len(text) > limit:
             found.invalid(field, text, f"can have at most {limit} characters")
         elif not text and field != "message":
             found.required(field)

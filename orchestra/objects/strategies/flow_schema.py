@@ -30,7 +30,8 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     def validate(self, found: Findings, obj: flowcontrol.FlowSchema) -> None:
         from orchestra.objects.codec.zeros import same
 
-        spec, path = obj.spec, "spec.matchingPrecedence"
+        spec = obj.spec
+        path = "spec.matchingPrecedence"
         if spec.matchingPrecedence <= 0:
             found.invalid(path, spec.matchingPrecedence, "must be a positive value")
         elif spec.matchingPrecedence > _PRECEDENCE_MAX:
@@ -53,7 +54,8 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         )
         for path, rule in each("spec.rules", spec.rules):
             _rule(found, rule, path)
-        if (name := obj.metadata.name) in MANDATORY and not same(spec, SCHEMAS[name].spec):
+        name = obj.metadata.name
+        if name in MANDATORY and not same(spec, SCHEMAS[name].spec):
             found.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
     def validate_status_update(

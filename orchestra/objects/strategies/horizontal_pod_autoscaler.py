@@ -68,7 +68,8 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         found.at_least("status.desiredReplicas", new.status.desiredReplicas, 0)
 
     def row(self, obj: v2.HorizontalPodAutoscaler, now_ns: int) -> list[str]:
-        spec, seen = obj.spec, obj.status.currentMetrics
+        spec = obj.spec
+        seen = obj.status.currentMetrics
         targets = ", ".join(
             _target(metric, seen[index] if index < len(seen) else v2.MetricStatus())
             for index, metric in enumerate(spec.metrics[:_TARGETS_SHOWN])
@@ -103,7 +104,8 @@ def _target(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
     field = metric.type[:1].lower() + metric.type[1:]
     if field not in ("object", "pods", "resource", "containerResource", "external"):
         return "<unknown type>"
-    source, current = getattr(metric, field), getattr(status, field).current
+    source = getattr(metric, field)
+    current = getattr(status, field).current
     is_resource = field in ("resource", "containerResource")
     is_average = source.target.HasField("averageValue")
     which = "averageValue" if is_average else "averageUtilization" if is_resource else "value"

@@ -117,7 +117,8 @@ class IngressStrategy(Strategy[networking.Ingress]):
         ]
 
     def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:
-        spec, backends = obj.spec, _Backends(related)
+        spec = obj.spec
+        backends = _Backends(related)
         default = backends.text(spec.defaultBackend) if spec.HasField("defaultBackend") else "<default>"
         out.field("Name", obj.metadata.name)
         out.labels("Labels", obj.metadata.labels)
@@ -154,7 +155,8 @@ class _Backends:
         if not backend.HasField("service"):
             its = backend.resource
             return f"APIGroup: {its.apiGroup or '<none>'}, Kind: {its.kind}, Name: {its.name}"
-        name, wanted = backend.service.name, backend.service.port
+        name = backend.service.name
+        wanted = backend.service.port
         if name not in self._services:
             found = f'<error: services "{name}" not found>'
         elif name not in self._slices:
@@ -199,7 +201,8 @@ def _route(found: Findings, route: networking.HTTPIngressPath, path: str) -> Non
     if not route.HasField("pathType"):
         found.required(f"{path}.pathType", "pathType must be specified")
         return
-    text, is_literal = route.path, route.pathType in ("Exact", "Prefix")
+    text = route.path
+    is_literal = route.pathType in ("Exact", "Prefix")
     is_known = choice(found, f"{path}.pathType", route.pathType, _PATH_TYPES)
     if is_known and (text or is_literal) and not text.startswith("/"):
         found.invalid(f"{path}.path", text, "must be an absolute path")

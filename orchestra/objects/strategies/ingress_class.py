@@ -32,7 +32,8 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         found.check_required("spec.controller", obj.spec.controller, domain_path)
         if not obj.spec.HasField("parameters"):
             return
-        parameters, path = obj.spec.parameters, "spec.parameters"
+        parameters = obj.spec.parameters
+        path = "spec.parameters"
         validate_object_reference(found, parameters, path)
         choice(found, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
         why = f"`parameters.scope` is set to '{parameters.scope}'"

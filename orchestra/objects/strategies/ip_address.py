@@ -26,7 +26,8 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
     docs = DOCS
 
     def validate(self, found: Findings, obj: networking.IPAddress) -> None:
-        name, parent = obj.metadata.name, obj.spec.parentRef
+        name = obj.metadata.name
+        parent = obj.spec.parentRef
         if found.check("metadata.name", name, ip_problem) and str(ip_address(name)) != name:
             found.invalid("metadata.name", name, f'must be in canonical form ("{ip_address(name)}")')
         found.check_required("spec.parentRef.resource", parent.resource, names.path_segment)

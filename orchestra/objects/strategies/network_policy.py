@@ -97,9 +97,11 @@ def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]
 
 
 def _why_too_large(spec: networking.NetworkPolicySpec) -> str:
-    rules, entries = 0, _entries(spec.podSelector)
+    rules = 0
+    entries = _entries(spec.podSelector)
     for _, rule, peers in _rules(spec):
-        rules, entries = rules + 1, entries + len(rule.ports)
+        rules = rules + 1
+        entries = entries + len(rule.ports)
         for peer in getattr(rule, peers)[: ENTRIES_MAX + 1]:
             if peer.HasField("ipBlock"):
                 entries += 1 + len(getattr(peer.ipBlock, "except"))

@@ -70,11 +70,13 @@ class NodeStrategy(Strategy[core.Node]):
     def prepare_update(self, new: core.Node, old: core.Node, now_ns: int) -> None:
         """Keeps the pod ranges."""
         if old.spec.podCIDR and not new.spec.podCIDRs:
-            new.spec.podCIDR, new.spec.podCIDRs[:] = old.spec.podCIDR, old.spec.podCIDRs
+            new.spec.podCIDR = old.spec.podCIDR
+            new.spec.podCIDRs[:] = old.spec.podCIDRs
 
     def prepare_status_update(self, new: core.Node, old: core.Node) -> None:
         """Lets allocatable follow an extended resource whose capacity alone is written, as a kubelet does."""
-        after, before = new.status, old.status
+        after = new.status
+        before = old.status
         for name in filter(is_extended, {*after.capacity, *before.capacity}):
             capacity = after.capacity.get(name)
             if capacity is None:

@@ -129,7 +129,8 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     def validate_update(
         self, found: Findings, new: storage.PersistentVolume, old: storage.PersistentVolume
     ) -> None:
-        changed, before = storage.PersistentVolumeSource(), old.spec.persistentVolumeSource
+        changed = storage.PersistentVolumeSource()
+        before = old.spec.persistentVolumeSource
         changed.CopyFrom(new.spec.persistentVolumeSource)
         if before.HasField("csi") and not before.csi.HasField("controllerExpandSecretRef"):
             changed.csi.ClearField("controllerExpandSecretRef")

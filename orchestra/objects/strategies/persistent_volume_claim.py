@@ -101,7 +101,8 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         # The class may move from the annotation to the field.
         if named != before and (named or new.spec.storageClassName != before):
             found.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", named)
-        asked, had = storage_bytes(new.spec.resources.requests), storage_bytes(old.spec.resources.requests)
+        asked = storage_bytes(new.spec.resources.requests)
+        had = storage_bytes(old.spec.resources.requests)
         if asked < had and asked <= storage_bytes(old.status.capacity):
             found.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
 

@@ -33,7 +33,8 @@ class Resize(Subresource[core.Pod]):
 
     def copy(self, target: core.Pod, source: core.Pod) -> None:
         for field in ("containers", "initContainers"):
-            stored, written = getattr(target.spec, field), getattr(source.spec, field)
+            stored = getattr(target.spec, field)
+            written = getattr(source.spec, field)
             if [each.name for each in stored] != [each.name for each in written]:
                 # Validation refuses this, and needs the written list to say why.
                 del stored[:]
@@ -221,7 +222,8 @@ class PodStrategy(Strategy[core.Pod]):
         from orchestra.objects.printers.description import moment
         from orchestra.objects.printers.volumes import describe_volumes
 
-        spec, status = obj.spec, obj.status
+        spec = obj.spec
+        status = obj.status
         out.name(obj.metadata)
         if spec.HasField("priority"):
             out.field("Priority", spec.priority)
@@ -329,11 +331,14 @@ def summary_of(pod: core.Pod) -> tuple[str, int, int, int]:
         if sidecar and found.started:
             ready += found.ready
             continue
-        reason, initializing = _init_reason(pod, index, found), True
+        reason = _init_reason(pod, index, found)
+        initializing = True
         break
     initialized = _condition(pod, "Initialized")
     if not initializing or (initialized is not None and initialized.status == "True"):
-        restarts, last, running = sidecar_restarts, sidecar_last, False
+        restarts = sidecar_restarts
+        last = sidecar_last
+        running = False
         for found in reversed(pod.status.containerStatuses):
             restarts += found.restartCount
             last = max(last, _last_restart_ns(found))

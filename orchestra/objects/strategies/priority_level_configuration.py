@@ -89,7 +89,8 @@ def _share(found: Findings, share: Any, path: str) -> None:
 def _response(found: Findings, response: flowcontrol.LimitResponse, path: str) -> None:
     if not choice(found, f"{path}.type", response.type, ("Queue", "Reject")):
         return
-    path, queuing = f"{path}.queuing", response.queuing
+    path = f"{path}.queuing"
+    queuing = response.queuing
     if response.type == "Reject":
         if response.HasField("queuing"):
             found.forbidden(path, "must be nil if limited.limitResponse.type is not Queue")

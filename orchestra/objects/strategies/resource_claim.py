@@ -63,7 +63,8 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
             found.unique(f"{path}.uid", user.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
             found.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
-        had, has = old.status.HasField("allocation"), status.HasField("allocation")
+        had = old.status.HasField("allocation")
+        has = status.HasField("allocation")
         if had and has and status.allocation != old.status.allocation:
             found.immutable("status.allocation", status.allocation)
         allocated = {(each.driver, each.pool, each.device) for each in status.allocation.devices.results}

@@ -118,7 +118,8 @@ def _bound(found: Findings, name: str, text: str) -> None:
 def _scope(
     found: Findings, path: str, requirement: core.ScopedResourceSelectorRequirement, resources: Iterable[str]
 ) -> None:
-    name, operator = requirement.scopeName, requirement.operator
+    name = requirement.scopeName
+    operator = requirement.operator
     scope = SCOPES[name]
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
     found.one_of(f"{path}.operator", operator, operators, optional=False)

@@ -53,7 +53,8 @@ class RoleStrategy(Strategy[ApiObject]):
 
     def validate(self, found: Findings, obj: ApiObject) -> None:
         for index, rule in enumerate(obj.rules):
-            path, urls = f"rules[{index}]", list(rule.nonResourceURLs)
+            path = f"rules[{index}]"
+            urls = list(rule.nonResourceURLs)
             if not rule.verbs:
                 found.required(f"{path}.verbs", "verbs must contain at least one value")
             if urls and isinstance(obj, rbac.Role):

@@ -57,7 +57,8 @@ class RoleBindingStrategy(Strategy[ApiObject]):
             found.not_supported("roleRef.kind", obj.roleRef.kind, roles)
         found.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):
-            path, is_account = f"subjects[{index}]", subject.kind == "ServiceAccount"
+            path = f"subjects[{index}]"
+            is_account = subject.kind == "ServiceAccount"
             if subject.kind in _SUBJECTS:
                 found.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
             else:

@@ -124,7 +124,8 @@ class ServiceStrategy(Strategy[core.Service]):
     def validate_written(self, found: Findings, obj: core.Service, old: core.Service | None) -> None:
         found.not_blank("spec", obj.spec, "internalTrafficPolicy")
         for field in ("ipFamilies", "ipFamilyPolicy") if obj.spec.type == "ExternalName" else ():
-            if (value := getattr(obj.spec, field)) and (old is None or value != getattr(old.spec, field)):
+            value = getattr(obj.spec, field)
+            if value and (old is None or value != getattr(old.spec, field)):
                 found.forbidden(f"spec.{field}", "may not be set for ExternalName services")
 
     def validate(self, found: Findings, obj: core.Service) -> None:
@@ -193,7 +194,8 @@ class ServiceStrategy(Strategy[core.Service]):
             ingress = ", ".join(each.ip or each.hostname for each in obj.status.loadBalancer.ingress)
             out.field("LoadBalancer Ingress", ingress)
         for port in spec.ports:
-            name, protocol = port.name or "<unset>", port.protocol or "TCP"
+            name = port.name or "<unset>"
+            protocol = port.protocol or "TCP"
             out.line(f"Port:\t{name}\t{port.port}/{protocol}")
             out.field("TargetPort", f"{int_or_string_text(port.targetPort)}/{protocol}")
             if port.appProtocol:
@@ -232,7 +234,8 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    had, wants = old.type in NODE_PORT_TYPES, new.type in NODE_PORT_TYPES
+    had = old.type in NODE_PORT_TYPES
+    wants = new.type in NODE_PORT_TYPES
     given = {port.nodePort for port in new.ports if port.nodePort}
     before = {port.name: port.nodePort for port in old.ports if port.nodePort}
     # Without allocation, leaving a node port out is the way to give it back.

@@ -48,7 +48,8 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")
-        before, after = old.metadata.annotations, new.metadata.annotations
+        before = old.metadata.annotations
+        after = new.metadata.annotations
         pool = before.get(ranges.POOL, "")
         if old.metadata.name == ranges.KUBERNETES and pool and pool != after.get(ranges.POOL):
             former = ranges.split(before.get(ranges.FORMER_POOL, "")) + ranges.split(pool)

@@ -86,7 +86,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     docs = DOCS
 
     def set_defaults(self, obj: apps.StatefulSet) -> None:
-        spec, update = obj.spec, obj.spec.updateStrategy
+        spec = obj.spec
+        update = obj.spec.updateStrategy
         default_number(spec, "replicas", 1)
         default_number(spec, "revisionHistoryLimit", 10)
         default_text(spec, "podManagementPolicy", "OrderedReady")
@@ -175,7 +176,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def describe(self, out: Description, obj: apps.StatefulSet, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
-        spec, update = obj.spec, obj.spec.updateStrategy
+        spec = obj.spec
+        update = obj.spec.updateStrategy
         out.name(obj.metadata)
         out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
         out.field("Selector", selector_text(spec.selector))

@@ -109,9 +109,11 @@ def _validate_topologies(found: Findings, obj: storage.StorageClass) -> None:
     # Kubernetes takes an empty term for a repeated one.
     terms: set[frozenset[object]] = {frozenset()}
     for index, term in enumerate(obj.allowedTopologies):
-        at, keys = f"allowedTopologies[{index}].matchLabelExpressions", set[str]()
+        at = f"allowedTopologies[{index}].matchLabelExpressions"
+        keys = set[str]()
         for number, expression in enumerate(term.matchLabelExpressions):
-            path, values = f"{at}[{number}]", set[str]()
+            path = f"{at}[{number}]"
+            values = set[str]()
             found.check(f"{path}.key", expression.key, names.qualified_name)
             found.needs(path, expression, "values")
             found.lenient.unique(f"{path}.key", expression.key, keys)

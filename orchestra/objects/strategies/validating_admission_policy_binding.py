@@ -35,7 +35,8 @@ class PolicyBindingStrategy(Strategy[Binding]):
         if spec.HasField("paramRef"):
             _parameters(found, spec.paramRef, "spec.paramRef")
         webhooks.validate_match_resources(found, spec.matchResources, "spec.matchResources")
-        path, actions = "spec.validationActions", set[str]()
+        path = "spec.validationActions"
+        actions = set[str]()
         present(found, path, spec.validationActions, "at least one validation action is required")
         for at, action in each(path, spec.validationActions):
             choice(found, at, action, ("Audit", "Deny", "Warn"))

@@ -25,7 +25,8 @@ class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
     docs = CSI_DOCS
 
     def validate(self, found: Findings, obj: storage.VolumeAttachment) -> None:
-        spec, source = obj.spec, obj.spec.source
+        spec = obj.spec
+        source = obj.spec.source
         found.check_required("spec.attacher", spec.attacher, names.driver_name)
         found.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         either = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"

@@ -93,12 +93,14 @@ class _Reader:
         return True
 
     def _closes_at_once(self, closer: str, closers: list[str], builder: TreeBuilder) -> bool:
-        at, line = self._at, self.line
+        at = self._at
+        line = self.line
         if self._token()[1] == closer:
             closers.pop()
             builder.end()
             return True
-        self._at, self.line = at, line
+        self._at = at
+        self.line = line
         return False
 
     def _key(self, name: str, token: str, builder: TreeBuilder) -> None:

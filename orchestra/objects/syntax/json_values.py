@@ -35,7 +35,8 @@ def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[
 
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         nonlocal repeats
-        if len(made := dict(pairs)) == len(pairs):
+        made = dict(pairs)
+        if len(made) == len(pairs):
             return made
         last_first = dict.fromkeys(key for key, _ in reversed(pairs))
         repeats, marked = True, _Repeating((key, made[key]) for key in reversed(last_first))
@@ -76,7 +77,8 @@ def _no_constant(word: str) -> NoReturn:
 
 def check_tree(root: Any, subject: str, values_max: int) -> None:
     """Checks the depth and the size of a value. Raises: BadRequest."""
-    level, count = [root] if isinstance(root, _HOLDERS) else [], 0
+    level = [root] if isinstance(root, _HOLDERS) else []
+    count = 0
     for _ in range(DEPTH_MAX):
         if (count := count + sum(map(len, level))) > values_max:
             raise too_many_values(subject, values_max)

@@ -101,7 +101,10 @@ class _Reader:
 
 def _parts(action: str) -> list[str]:
     """Splits an action at spaces outside quotes and brackets."""
-    parts, piece, quote, depth = [], "", "", 0
+    parts = []
+    piece = ""
+    quote = ""
+    depth = 0
     for character in action:
         if quote:
             quote = "" if character == quote else quote
@@ -163,7 +166,8 @@ def _unquote(text: str) -> str:
 
 
 def _closing(text: str, template: str) -> int:
-    depth, quote = 0, ""
+    depth = 0
+    quote = ""
     for at, character in enumerate(text):
         if quote:
             quote = "" if character == quote else quote
@@ -271,7 +275,8 @@ class Search:
         other = self.find(right, item)
         if not found or not other:
             return False
-        a, b = found[0], other[0]
+        a = found[0]
+        b = other[0]
         if operator == "==":
             return bool(a == b)
         if operator == "!=":

@@ -72,7 +72,8 @@ class Node:
 
     def line_at(self, path: TreePath) -> int:
         """The line of the value at a path, or else of its nearest existing parent."""
-        node, line = self, self.line
+        node = self
+        line = self.line
         for step in path:
             child = node._child(step)
             if child is None:
@@ -227,7 +228,9 @@ class TreeBuilder:
         """The key of the next value. plain: without quotes; only then can it be the merge key."""
         self._budget.take(line)
         frame = self._open[-1]
-        frame.key, frame.key_line, frame.key_merges = text, line, plain and text == MERGE_KEY
+        frame.key = text
+        frame.key_line = line
+        frame.key_merges = plain and text == MERGE_KEY
 
     def scalar(self, value: Any, line: int, *, text: str = "", anchor: str = "") -> None:
         """A string, number, boolean or null."""

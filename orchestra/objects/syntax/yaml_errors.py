@@ -84,7 +84,8 @@ def _explain_line(problem: yaml.MarkedYAMLError, here: str, column: int) -> str:
         return "a tab in the indentation: use spaces"
     if "{{" in here:
         return "{{ … }} is a template's placeholder: render the template first"
-    message, context = str(problem.problem), str(problem.context)
+    message = str(problem.problem)
+    context = str(problem.context)
     if message.startswith("found character") and here[column : column + 1] in ("@", "`", "%"):
         return _needs_quotes(here[column:])
     if context in ("while scanning an alias", "while scanning an anchor") and problem.context_mark:

@@ -71,7 +71,8 @@ def _mapping(out: list[str], mapping: dict[str, Any], indent: str) -> None:
     for number, key in enumerate(sorted(mapping)):
         if number:
             out.append(indent)
-        written, value = _on_one_line(key), mapping[key]
+        written = _on_one_line(key)
+        value = mapping[key]
         out.append(f"{written}:" if len(written) <= _KEY_LENGTH_MAX else f"? {written}\n{indent}:")
         if isinstance(value, list | tuple) and value:
             out.append(f"\n{indent}")

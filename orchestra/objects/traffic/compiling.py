@@ -68,7 +68,8 @@ class Compiled:
 
 def compile_policy(policy: networking.NetworkPolicy) -> Compiled:
     """Compiles a valid policy. The work is proportional to its size."""
-    meta, spec = policy.metadata, policy.spec
+    meta = policy.metadata
+    spec = policy.spec
     made = Compiled(wire.Policy(namespace=meta.namespace, name=meta.name, pod_selector=spec.podSelector), {})
     if "Ingress" in spec.policyTypes:
         rules = [_rule(made, getattr(each, "from"), each.ports, is_egress=False) for each in spec.ingress]
@@ -102,7 +103,8 @@ def _rule(
             wire.NamedPort(protocol=protocol, name=name) for protocol, name in sorted(names)
         )
     elif names:
-        roles, digest = (Role.POD, Role.DNS), _digest(sorted(names))
+        roles = (Role.POD, Role.DNS)
+        digest = _digest(sorted(names))
         for scope in scopes if peers else [_ALL_PODS]:
             rule.targets.append(_group(made, Definition(scope, roles, names), digest))
         if spans:
@@ -145,7 +147,8 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
     spans: dict[str, list[Span]] = {}
     names = set()
     for port in ports:
-        protocol, first = port.protocol or "TCP", intstr.value_of(port.port)
+        protocol = port.protocol or "TCP"
+        first = intstr.value_of(port.port)
         if isinstance(first, str):
             names.add((protocol, first))
         else:

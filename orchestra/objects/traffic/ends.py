@@ -113,7 +113,8 @@ def machine_end(node: core.Node) -> End:
 
 def node_ends(node: core.Node) -> Iterator[End]:
     """Yields the proxy and the DNS server of a node that has a pod range, whether they run or not."""
-    name, ranges = node.metadata.name, [ip_network(each, strict=False) for each in node.spec.podCIDRs]
+    name = node.metadata.name
+    ranges = [ip_network(each, strict=False) for each in node.spec.podCIDRs]
     if ranges := [each for each in ranges if each.num_addresses > 2]:
         yield replace(
             PROXY_END, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)

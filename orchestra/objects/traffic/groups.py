@@ -51,7 +51,8 @@ class _Group:
 
     def members_at(self, address: str, end: End) -> list[bytes]:
         """Returns the members that one address of a selected end makes."""
-        names, spans = self.definition.names, self.definition.spans
+        names = self.definition.names
+        spans = self.definition.spans
         if not names:
             # Group.members, and in it Member.address.
             return [b"\x12%c\x0a%c%b" % (len(address) + 2, len(address), address.encode())]
@@ -143,7 +144,8 @@ class Groups:
         for address, earlier in before.items():
             if (later := self.holder_of(address)) is None:
                 del self._claimants[address]
-            was, now = self._memberships(address, earlier), self._memberships(address, later)
+            was = self._memberships(address, earlier)
+            now = self._memberships(address, later)
             for changed, others, removed in ((was, now, True), (now, was, False)):
                 for group, member in changed:
                     if (group, member) not in others:

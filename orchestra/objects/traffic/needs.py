@@ -102,7 +102,8 @@ class Needs:
 
     def set_policy(self, name: Name, compiled: Compiled | None) -> Steps:
         """Adds, replaces or removes a policy."""
-        old, new = self._policies.get(name), None
+        old = self._policies.get(name)
+        new = None
         if old is not None and old.compiled == compiled:
             return
         if compiled is not None:

@@ -137,7 +137,8 @@ class World:
         self._labels = {each.metadata.name: dict(each.metadata.labels) for each in namespaces}
         ends = [pod_end(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
         for node in nodes:
-            name, known = node.metadata.name, node.status.addresses
+            name = node.metadata.name
+            known = node.status.addresses
             own = [shortest(each.address) for each in known if each.type in ("InternalIP", "ExternalIP")]
             ends += (*node_ends(node), *(End(Role.NODE, name, name, (address,)) for address in own))
         self._claimants: dict[str, list[End]] = {}
@@ -159,7 +160,8 @@ class World:
 
     def verdict(self, connection: Connection) -> Verdict:
         """Returns the verdict on a connection. Its answers pass if it does."""
-        source, destination = connection.source, connection.destination
+        source = connection.source
+        destination = connection.destination
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_NAMES
         if source.role is Role.DNS:
             source = replace(source, role=Role.NODE)

@@ -71,7 +71,9 @@ def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_re
 
 def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
     """Checks the key, and that the values suit the operator. Returns whether all is well."""
-    before, operator, values = len(found.violations), requirement.operator, requirement.values
+    before = len(found.violations)
+    operator = requirement.operator
+    values = requirement.values
     found.check(f"{path}.key", requirement.key, names.qualified_name)
     validate_operator(found, operator, values, path, _NODE_OPERATORS)
     if operator in ("Gt", "Lt") and len(values) != 1:
@@ -98,7 +100,8 @@ def _label_keys(
     found: Findings, term: core.PodAffinityTerm | core.TopologySpreadConstraint, path: str, field: str
 ) -> None:
     """Checks the keys whose values a new pod adds to the selector. The selector must not have them too."""
-    keys, selector = getattr(term, field), term.labelSelector
+    keys = getattr(term, field)
+    selector = term.labelSelector
     if keys and not term.HasField("labelSelector"):
         found.forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
         return

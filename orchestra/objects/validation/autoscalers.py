@@ -65,7 +65,8 @@ def _metric(found: Findings, metric: Any, path: str) -> None:
 
 
 def _source(found: Findings, field: str, source: Any, path: str) -> None:
-    target, at = source.target, f"{path}.target"
+    target = source.target
+    at = f"{path}.target"
     total, average, share = map(target.HasField, ("value", "averageValue", "averageUtilization"))
     _target(found, target, at)
     if field in ("resource", "containerResource"):
@@ -114,14 +115,16 @@ def _target(found: Findings, target: Any, path: str) -> None:
     for field in ("value", "averageValue"):
         if target.HasField(field):
             text = getattr(target, field).string
-            if (amount := found.quantity(f"{path}.{field}", text)) is not None and not amount.nanos:
+            amount = found.quantity(f"{path}.{field}", text)
+            if amount is not None and not amount.nanos:
                 found.invalid(f"{path}.{field}", text, "must be positive")
     if target.HasField("averageUtilization") and target.averageUtilization < 1:
         found.invalid(f"{path}.averageUtilization", target.averageUtilization, "must be greater than 0")
 
 
 def _rules(found: Findings, rules: v2.HPAScalingRules, path: str) -> None:
-    window, at = rules.stabilizationWindowSeconds, f"{path}.stabilizationWindowSeconds"
+    window = rules.stabilizationWindowSeconds
+    at = f"{path}.stabilizationWindowSeconds"
     if window < 0:
         found.invalid(at, window, "must be greater than or equal to zero")
     elif window > _WINDOW_SECONDS_MAX:

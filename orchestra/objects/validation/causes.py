@@ -91,7 +91,8 @@ def as_in_kubernetes(kind: str, violation: Violation) -> Violation:
         if rule.message in violation.message and rule.kind in ("", kind):
             path, count = _pattern(rule.ours).subn(rule.theirs, path)
             if count and rule.reason and not message.startswith(rule.reason[0]):
-                message, reason = f"{rule.reason[0]}: {message.partition(': ')[2]}", rule.reason[1]
+                message = f"{rule.reason[0]}: {message.partition(': ')[2]}"
+                reason = rule.reason[1]
     if len(path) < len(violation.path) and not message.startswith("Required"):
         message += f" (at {violation.path})"
     return Violation(path, message, reason)

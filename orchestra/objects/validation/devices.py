@@ -30,7 +30,8 @@ def validate_taint(found: Findings, taint: resource.DeviceTaint, path: str) -> N
 
 def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path: str) -> None:
     """Checks what a ResourceClaim, or a template of one, asks for."""
-    devices, devices_path = spec.devices, f"{path}.devices"
+    devices = spec.devices
+    devices_path = f"{path}.devices"
     if len(devices.requests) > _REQUESTS_MAX:
         found.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
@@ -134,7 +135,8 @@ def validate_device(found: Findings, device: resource.Device, path: str) -> None
         for name in sorted(getattr(device, field)):
             found.check(f"{path}.{field}[{name}]", name, _attribute_name)
     for name, attribute in sorted(device.attributes.items()):
-        at, given = f"{path}.attributes[{name}]", attribute.ListFields()
+        at = f"{path}.attributes[{name}]"
+        given = attribute.ListFields()
         if not given:
             found.required(at, "exactly one value must be specified")
         elif len(given) > 1:

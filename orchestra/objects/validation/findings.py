@@ -54,7 +54,8 @@ class Findings:
         What is reported through them refuses only a strict write.
         """
         view = Findings()
-        view.violations, view._violation = self.violations, LenientViolation
+        view.violations = self.violations
+        view._violation = LenientViolation
         return view
 
     def _add(self, path: str, message: str, reason: str) -> None:

@@ -15,7 +15,8 @@ _FINAL = (jobs.COMPLETE, jobs.FAILED)
 
 def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None:
     """Checks counts and indexes, that the parts of the status agree, and that a finished Job stays so."""
-    status, before = new.status, old.status
+    status = new.status
+    before = old.status
     for field in ("active", "succeeded", "failed", "ready", "terminating"):
         found.at_least(f"status.{field}", getattr(status, field), 0)
     for field in ("completedIndexes", "failedIndexes"):
@@ -24,7 +25,8 @@ def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None
     seen: set[str] = set()
     for uid in (*status.uncountedTerminatedPods.succeeded, *status.uncountedTerminatedPods.failed):
         found.unique("status.uncountedTerminatedPods", uid, seen)
-    now, was = _true_conditions(status), _true_conditions(before)
+    now = _true_conditions(status)
+    was = _true_conditions(before)
     for name in (*_FINAL, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
         if name in was and name not in now:
             judged = found if name in _FINAL else found.lenient
@@ -54,7 +56,8 @@ def _indexes(found: Findings, spec: batch.JobSpec, field: str, text: str) -> Non
 
 def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
     """Yields each field that does not agree with the rest of the status, and why."""
-    status, true = job.status, _true_conditions(job.status)
+    status = job.status
+    true = _true_conditions(job.status)
     for final, first in ((jobs.COMPLETE, jobs.SUCCESS_CRITERIA_MET), (jobs.FAILED, jobs.FAILURE_TARGET)):
         if final in true and first not in true:
             yield "conditions", f"cannot set {final}=True condition without the {first}=true condition"
@@ -78,7 +81,8 @@ def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
 
 
 def _progress(found: Findings, new: batch.Job, before: batch.JobStatus) -> None:
-    spec, status = new.spec, new.status
+    spec = new.spec
+    status = new.status
     is_elastic = jobs.is_indexed(spec) and spec.completions == spec.parallelism
     for field in ("failed",) if is_elastic else ("failed", "succeeded"):
         if (count := getattr(status, field)) < getattr(before, field):

@@ -155,7 +155,8 @@ def _exit_codes(
 
 def validate_job_selector(found: Findings, job: batch.Job) -> None:
     """Checks that the selector matches the template, and without manualSelector no other Job's pods."""
-    selector, labels = job.spec.selector, dict(job.spec.template.metadata.labels)
+    selector = job.spec.selector
+    labels = dict(job.spec.template.metadata.labels)
     before = len(found.violations)
     validate_label_selector(found, selector, "spec.selector")
     if len(found.violations) > before:

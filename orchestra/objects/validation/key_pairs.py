@@ -16,7 +16,8 @@ _TYPES_SHOWN_MAX = 10
 
 def key_pair_problem(chain: bytes, key: bytes) -> str | None:
     """Returns why the PEM texts are no certificate with its private key, or None."""
-    chain_blocks, key_blocks = _blocks(chain), _blocks(key)
+    chain_blocks = _blocks(chain)
+    key_blocks = _blocks(key)
     if not chain_blocks:
         return "tls: failed to find any PEM data in certificate input"
     certificate = next((data for name, data in chain_blocks if name == "CERTIFICATE"), None)

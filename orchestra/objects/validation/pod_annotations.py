@@ -24,7 +24,8 @@ def validate_pod_annotations(
     """Checks the annotations at `path` of a pod or a template."""
     containers = {each.name: each for each in (*spec.initContainers, *spec.containers)}
     for key, value in sorted(annotations.items()):
-        at, name = f"{path}[{key}]", key.partition("/")[2]
+        at = f"{path}[{key}]"
+        name = key.partition("/")[2]
         context = containers[name].securityContext if name in containers else core.SecurityContext()
         if key == MIRROR and not spec.nodeName:
             found.invalid(at, value, "must set spec.nodeName if mirror pod annotation is set")

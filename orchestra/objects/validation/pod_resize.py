@@ -54,7 +54,8 @@ def _keeps_names(found: Findings, new: core.Pod, old: core.Pod, field: str) -> b
 
 def _container(found: Findings, new: core.Container, old: core.Container, path: str) -> None:
     for field in ("requests", "limits"):
-        changed, known = getattr(new.resources, field), getattr(old.resources, field)
+        changed = getattr(new.resources, field)
+        known = getattr(old.resources, field)
         if any(name not in changed for name in known):
             found.forbidden(f"{path}.resources.{field}", f"resource {field} cannot be removed")
         elif any(

@@ -163,7 +163,8 @@ def _resolver(found: Findings, spec: core.PodSpec, path: str) -> None:
         at = f"{path}.nameservers" if spec.HasField("dnsConfig") else path
         found.required(at, "must provide at least one DNS nameserver when `dnsPolicy` is None")
     for field, limit in (("nameservers", dns.NAMESERVERS_MAX), ("searches", dns.SEARCHES_MAX)):
-        if len(values := getattr(config, field)) > limit:
+        values = getattr(config, field)
+        if len(values) > limit:
             found.invalid(f"{path}.{field}", list(values), f"must not have more than {limit} {field}")
     if len(" ".join(config.searches)) > dns.SEARCH_LINE_MAX:
         why = (

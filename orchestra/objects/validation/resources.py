@@ -22,7 +22,8 @@ def validate_resources(found: Findings, resources: core.ResourceRequirements, pa
     requests = validate_resource_list(found, resources.requests, f"{path}.requests")
     limits = validate_resource_list(found, resources.limits, f"{path}.limits")
     for name, asked in requests.items():
-        item_path, text = f"{path}.requests[{name}]", resources.requests[name].string
+        item_path = f"{path}.requests[{name}]"
+        text = resources.requests[name].string
         if name in limits and asked > limits[name]:
             limit = resources.limits[name].string
             why = f"must be less than or equal to {name} limit of {limit}: lower the request, or remove it"
@@ -82,7 +83,8 @@ def validate_claims(
     """Checks the claims on devices that a container uses. known: the names of the pod's claims."""
     seen: dict[str, set[str]] = {}
     for index, claim in enumerate(resources.claims):
-        item_path, requests = f"{path}.claims[{index}]", seen.setdefault(claim.name, set())
+        item_path = f"{path}.claims[{index}]"
+        requests = seen.setdefault(claim.name, set())
         if not claim.name:
             found.required(item_path)
         elif claim.name not in known:
@@ -97,7 +99,8 @@ def validate_claims(
 
 def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the resources of the pod as a whole, and that they hold those of its containers."""
-    own, path = spec.resources, f"{path}.resources"
+    own = spec.resources
+    path = f"{path}.resources"
     validate_resources(found, own, path)
     if not all(each.lenient for each in found.violations):
         return

@@ -19,7 +19,8 @@ _IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 
 def validate_pod_security(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks the security context of a pod, and the namespaces that it shares with the node."""
-    context, at = spec.securityContext, f"{path}.securityContext"
+    context = spec.securityContext
+    at = f"{path}.securityContext"
     if spec.hostPID and spec.shareProcessNamespace:
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
         found.invalid(f"{at}.shareProcessNamespace", value=True, detail=detail)
@@ -76,7 +77,8 @@ def _shared_fields(
         _profile(found, context.seccompProfile, at, "seccomp")
         found.check(f"{at}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path)
     if context.HasField("appArmorProfile"):
-        at, name = f"{path}.appArmorProfile", context.appArmorProfile.localhostProfile
+        at = f"{path}.appArmorProfile"
+        name = context.appArmorProfile.localhostProfile
         _profile(found.lenient, context.appArmorProfile, at, "AppArmor")
         if name != name.strip():
             found.lenient.invalid(f"{at}.localhostProfile", name, "must not be padded with whitespace")
@@ -99,7 +101,8 @@ def _sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, sysctl in enumerate(spec.securityContext.sysctls):
         # kernel/msgmax and kernel.msgmax are the same.
-        item_path, dotted = f"{path}[{index}].name", sysctl.name.replace("/", ".")
+        item_path = f"{path}[{index}].name"
+        dotted = sysctl.name.replace("/", ".")
         if found.check_required(item_path, sysctl.name, names.sysctl_name):
             found.unique(item_path, dotted, seen)
         if spec.hostNetwork and is_network_sysctl(sysctl.name):

@@ -9,7 +9,9 @@ from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core
 
 HEADLESS: Final = "None"
-SINGLE, PREFER_DUAL, REQUIRE_DUAL = "SingleStack", "PreferDualStack", "RequireDualStack"
+SINGLE = "SingleStack"
+PREFER_DUAL = "PreferDualStack"
+REQUIRE_DUAL = "RequireDualStack"
 
 
 def normalize_addresses(spec: core.ServiceSpec) -> None:
@@ -82,7 +84,8 @@ def address_path(index: int) -> str:
 def _validate_cluster_ips(found: Findings, addresses: list[str], families: list[str]) -> None:
     seen = set[str]()
     for index, address in enumerate(addresses):
-        path, family = address_path(index), family_of(address)
+        path = address_path(index)
+        family = family_of(address)
         if not found.check(path, address, ip_problem):
             continue
         if family in seen:

@@ -21,7 +21,8 @@ NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
 _TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
 _TOPOLOGY_HINTS = "service.kubernetes.io/topology-aware-hints"
 _TRAFFIC_POLICIES = ("Cluster", "Local")
-_NODE_PORT_MIN, _NODE_PORT_MAX = 30_000, 32_767
+_NODE_PORT_MIN = 30_000
+_NODE_PORT_MAX = 32_767
 _AFFINITY_SECONDS_MAX = 86_400
 _DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 _ONLY_LOAD_BALANCER = "may only be used when `type` is 'LoadBalancer'"
@@ -71,7 +72,8 @@ def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
     for field, _ in spec.ListFields() if spec.type != "LoadBalancer" else ():
         if field.name in ("loadBalancerClass", "loadBalancerSourceRanges", "allocateLoadBalancerNodePorts"):
             found.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
-    path, number = "spec.healthCheckNodePort", spec.healthCheckNodePort
+    path = "spec.healthCheckNodePort"
+    number = spec.healthCheckNodePort
     if number and not has_health_check(spec):
         why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
         found.invalid(path, number, why)
@@ -81,12 +83,14 @@ def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
 
 def _validate_annotations(found: Findings, service: core.Service) -> None:
     annotations = service.metadata.annotations
-    hints, mode = annotations.get(_TOPOLOGY_HINTS), annotations.get(_TOPOLOGY_MODE)
+    hints = annotations.get(_TOPOLOGY_HINTS)
+    mode = annotations.get(_TOPOLOGY_MODE)
     if None not in (hints, mode) and hints != mode:
         why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
         found.invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
     if _SOURCE_RANGES in annotations and not service.spec.loadBalancerSourceRanges:
-        path, text = f"metadata.annotations[{_SOURCE_RANGES}]", annotations[_SOURCE_RANGES].strip()
+        path = f"metadata.annotations[{_SOURCE_RANGES}]"
+        text = annotations[_SOURCE_RANGES].strip()
         if service.spec.type != "LoadBalancer":
             found.forbidden(path, _ONLY_LOAD_BALANCER)
         for block in text.split(",") if text else ():
@@ -107,7 +111,9 @@ def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
 
 
 def _validate_ports(found: Findings, spec: core.ServiceSpec) -> None:
-    seen_names, seen, seen_node_ports = set[str](), set[tuple[int, str]](), set[tuple[int, str]]()
+    seen_names = set[str]()
+    seen = set[tuple[int, str]]()
+    seen_node_ports = set[tuple[int, str]]()
     for index, port in enumerate(spec.ports):
         path = f"spec.ports[{index}]"
         if port.name:
@@ -147,7 +153,8 @@ def _validate_node_port(
 
 def validate_service_status(found: Findings, new: core.Service, old: core.Service) -> None:
     """Checks the addresses of a load balancer."""
-    points, path = new.status.loadBalancer.ingress, "status.loadBalancer.ingress"
+    points = new.status.loadBalancer.ingress
+    path = "status.loadBalancer.ingress"
     if points and new.spec.type != "LoadBalancer":
         found.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
     for index, ingress in enumerate(points):

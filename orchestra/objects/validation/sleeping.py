@@ -42,7 +42,8 @@ def validate_sleeping(found: Findings, obj: ApiObject) -> None:
         found.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
     if SLEEP_AFTER not in annotations:
         return
-    path, text = f"metadata.annotations[{SLEEP_AFTER}]", annotations[SLEEP_AFTER]
+    path = f"metadata.annotations[{SLEEP_AFTER}]"
+    text = annotations[SLEEP_AFTER]
     try:
         if parse_idle_ns(text) < _IDLE_NS_MIN:
             found.invalid(path, text, "must be at least 10ms; remove the annotation to keep the pods running")

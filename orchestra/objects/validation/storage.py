@@ -31,7 +31,8 @@ def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, p
     for field in ("dataSource", "dataSourceRef"):
         if not spec.HasField(field):
             continue
-        source, item_path = getattr(spec, field), f"{path}.{field}"
+        source = getattr(spec, field)
+        item_path = f"{path}.{field}"
         found.needs(item_path, source, "name", "kind")
         if source.apiGroup:
             found.lenient.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
@@ -41,7 +42,8 @@ def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, p
                 source.kind,
                 "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
             )
-    old, new = spec.dataSource, spec.dataSourceRef
+    old = spec.dataSource
+    new = spec.dataSourceRef
     if old.name and new.name and (old.apiGroup, old.kind, old.name) != (new.apiGroup, new.kind, new.name):
         found.lenient.invalid(path, old, "dataSource must match dataSourceRef")
 

@@ -64,7 +64,8 @@ def _user_problem(text: str) -> str | None:
 
 def _host_processes(found: Findings, spec: core.PodSpec, path: str) -> None:
     shared, *own = [(at, context.windowsOptions) for at, context in _contexts(spec, path)]
-    of_pod, on_host = shared[1], []
+    of_pod = shared[1]
+    on_host = []
     for at, options in own:
         is_set = options.HasField("hostProcess")
         on_host.append(options.hostProcess if is_set else of_pod.hostProcess)

@@ -16,7 +16,8 @@ from orchestra.pb import core
 _MODE_MAX = 0o777
 # For each selection of trust bundles the leader reads all bundles of a signer.
 _SELECTIONS_MAX = 16
-_TOKEN_SECONDS_MIN, _TOKEN_SECONDS_MAX = 600, 2**32
+_TOKEN_SECONDS_MIN = 600
+_TOKEN_SECONDS_MAX = 2**32
 _WITH_MODE = ("secret", "configMap", "downwardAPI", "projected")
 
 
@@ -32,7 +33,8 @@ def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str
     mounted = {mount.name for each in (*spec.initContainers, *spec.containers) for mount in each.volumeMounts}
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
-        item_path, has_run = f"{path}.volumes[{index}]", volume.name not in mounted
+        item_path = f"{path}.volumes[{index}]"
+        has_run = volume.name not in mounted
         if found.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             found.duplicate(f"{item_path}.name", volume.name)
         types[volume.name] = validate_source(found, volume.volumeSource, item_path, has_run=has_run)
@@ -136,7 +138,8 @@ def _projected(found: Findings, source: core.ProjectedVolumeSource, path: str) -
             files.append(part.clusterTrustBundle.path)
             _inner_path(found, files[-1], f"{item_path}.clusterTrustBundle.path")
         if part.HasField("serviceAccountToken"):
-            token, at = part.serviceAccountToken, f"{item_path}.serviceAccountToken"
+            token = part.serviceAccountToken
+            at = f"{item_path}.serviceAccountToken"
             _inner_path(found, token.path, f"{at}.path")
             if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
                 why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"

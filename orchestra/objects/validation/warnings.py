@@ -174,7 +174,8 @@ def _fractional_amounts(amounts: Mapping[str, meta.Quantity], path: str) -> Iter
 
 
 def _security(spec: core.PodSpec, container: core.Container, path: str) -> Iterator[Violation]:
-    own, shared = container.securityContext, spec.securityContext
+    own = container.securityContext
+    shared = spec.securityContext
     no_root = own.runAsNonRoot if own.HasField("runAsNonRoot") else shared.runAsNonRoot
     context = own if own.HasField("runAsUser") else shared
     if no_root and context.HasField("runAsUser") and context.runAsUser == 0:
@@ -218,7 +219,8 @@ def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
         seen = set[str]()
         for index, item in enumerate(getattr(spec, field)):
-            value, at = getattr(item, key), f"{path}.{field}[{index}].{key}"
+            value = getattr(item, key)
+            at = f"{path}.{field}[{index}].{key}"
             if not value:
                 yield Violation(at, f'invalid empty {key} ""')
             if value in seen:

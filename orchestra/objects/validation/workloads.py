@@ -38,11 +38,9 @@ def validate_template_and_selector(found: Findings, spec: TemplateSpec) -> None:
 
 
 def _selector(found: Findings, spec: TemplateSpec) -> None:
-    selector, template, why = (
-        spec.selector,
-        spec.template,
-        "an empty selector is not allowed: set matchLabels",
-    )
+    selector = spec.selector
+    template = spec.template
+    why = "an empty selector is not allowed: set matchLabels"
     if not spec.HasField("selector"):
         found.required("spec.selector", why)
         return

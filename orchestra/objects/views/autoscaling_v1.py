@@ -87,7 +87,8 @@ class AutoscalersView(View):
 
     def from_stored(self, obj: v2.HorizontalPodAutoscaler) -> v1.HorizontalPodAutoscaler:
         made = v1.HorizontalPodAutoscaler(**_common(obj))
-        spec, status = obj.spec, obj.status
+        spec = obj.spec
+        status = obj.status
         if (cpu := next(filter(_is_cpu, spec.metrics), None)) is not None:
             made.spec.targetCPUUtilizationPercentage = cpu.resource.target.averageUtilization
         for metric in status.currentMetrics:

@@ -158,7 +158,8 @@ def is_to_erase(volume: storage.PersistentVolume) -> bool:
 
 def why_held(volume: storage.PersistentVolume) -> str:
     """Why no pod may start with the volume; "" if one may."""
-    name, annotations = volume.metadata.name, volume.metadata.annotations
+    name = volume.metadata.name
+    annotations = volume.metadata.annotations
     if is_to_erase(volume):
         return f'persistentvolume "{name}" is being erased'
     return f'persistentvolume "{name}" is on hold: {annotations[HOLD]}' if HOLD in annotations else ""

@@ -34,8 +34,15 @@ COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
 
-MOVE, SNAPSHOT, RESTORE, REMOVE, FAILOVER = "move", "snapshot", "restore", "removal", "failover"
-ASKED, COPYING, STOPPING, INSTALLING = "asked", "copying", "stopping", "installing"
+MOVE = "move"
+SNAPSHOT = "snapshot"
+RESTORE = "restore"
+REMOVE = "removal"
+FAILOVER = "failover"
+ASKED = "asked"
+COPYING = "copying"
+STOPPING = "stopping"
+INSTALLING = "installing"
 
 
 @dataclass(slots=True)
@@ -143,7 +150,8 @@ _PARTS: Final[dict[str, type]] = {
 
 def _build(kind: type[T], fields: dict[str, Any]) -> T:
     for name in fields.keys() & _PARTS.keys():
-        part, value = _PARTS[name], fields[name]
+        part = _PARTS[name]
+        value = fields[name]
         if isinstance(value, list):
             fields[name] = [_build(part, each) for each in value]
         elif value is not None:
@@ -162,7 +170,8 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     """Stores the record in the volume, and derives from it the hold and the list of nodes with copies."""
-    annotations, was_held = volume.metadata.annotations, _hold(read_copies(volume).task)
+    annotations = volume.metadata.annotations
+    was_held = _hold(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
     if copies.task and not copies.task.ready:
         # Programs of 0.4.0 refuse a field that they do not know.

@@ -62,7 +62,9 @@ def waits_for_pod(storage_class: storage.StorageClass | None) -> bool:
 
 def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume) -> str:
     """Why a volume cannot be bound to a claim; "" if it can."""
-    wanted, offered, reference = claim.spec, volume.spec, volume.spec.claimRef
+    wanted = claim.spec
+    offered = volume.spec
+    reference = volume.spec.claimRef
     if reservation_key(volume) not in (UNBOUND, claim_key(claim)):
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):

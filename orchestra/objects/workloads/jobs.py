@@ -49,15 +49,18 @@ def is_managed_here(job: batch.Job) -> bool:
 
 def generated_labels(job: batch.Job) -> dict[str, str]:
     """The labels that a Job's template gets unless it has manualSelector."""
-    name, uid = job.metadata.name, job.metadata.uid
+    name = job.metadata.name
+    uid = job.metadata.uid
     return {NAME_LABEL: name, "job-name": name, UID_LABEL: uid, "controller-uid": uid}
 
 
 def job_from(cron_job: batch.CronJob, name: str) -> batch.Job:
     """The Job of a CronJob's template, controlled by the CronJob."""
-    template, owner = cron_job.spec.jobTemplate, cron_job.metadata
+    template = cron_job.spec.jobTemplate
+    owner = cron_job.metadata
     job = batch.Job(spec=template.spec)
-    job.metadata.name, job.metadata.namespace = name, owner.namespace
+    job.metadata.name = name
+    job.metadata.namespace = owner.namespace
     job.metadata.labels.update(template.metadata.labels)
     job.metadata.annotations.update(template.metadata.annotations)
     job.metadata.ownerReferences.add(

@@ -33,7 +33,9 @@ def status_of(deployment: apps.Deployment) -> tuple[str, bool]:
 
     Raises: ValueError when it has exceeded its progress deadline.
     """
-    name, spec, status = deployment.metadata.name, deployment.spec, deployment.status
+    name = deployment.metadata.name
+    spec = deployment.spec
+    status = deployment.status
     if deployment.metadata.generation > status.observedGeneration:
         return "Waiting for deployment spec update to be observed...", False
     progressing = next((c for c in status.conditions if c.type == "Progressing"), None)

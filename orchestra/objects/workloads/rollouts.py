@@ -26,17 +26,19 @@ def keeps_pods(kind: Kind) -> bool:
 
 def progress_of(obj: ApiObject) -> Progress:
     """The progress of an object that keeps pods running."""
-    kind, status = kind_of(obj), obj.status
+    kind = kind_of(obj)
+    status = obj.status
     if kind is DAEMON_SET:
-        available, wanted = status.numberAvailable, status.desiredNumberScheduled
+        available = status.numberAvailable
+        wanted = status.desiredNumberScheduled
         replaced = not _rolls(obj) or status.updatedNumberScheduled >= wanted
     else:
-        available, wanted, replaced = status.availableReplicas, obj.spec.replicas, True
+        available = status.availableReplicas
+        wanted = obj.spec.replicas
+        replaced = True
     if kind is DEPLOYMENT:
-        available, replaced = (
-            min(available, status.updatedReplicas),
-            status.replicas == status.updatedReplicas,
-        )
+        available = min(available, status.updatedReplicas)
+        replaced = status.replicas == status.updatedReplicas
     elif kind is STATEFUL_SET:
         replaced = status.replicas <= wanted and (not _rolls(obj) or _stateful_set_status(obj)[1])
     observed = status.observedGeneration >= obj.metadata.generation
@@ -64,7 +66,9 @@ def _rolls(obj: apps.DaemonSet | apps.StatefulSet) -> bool:
 
 
 def _daemon_set_status(obj: apps.DaemonSet) -> tuple[str, bool]:
-    name, status, wanted = obj.metadata.name, obj.status, obj.status.desiredNumberScheduled
+    name = obj.metadata.name
+    status = obj.status
+    wanted = obj.status.desiredNumberScheduled
     if obj.metadata.generation > status.observedGeneration:
         return "Waiting for daemon set spec update to be observed...", False
     waiting = f'Waiting for daemon set "{name}" rollout to finish: '
@@ -79,7 +83,9 @@ def _daemon_set_status(obj: apps.DaemonSet) -> tuple[str, bool]:
 
 
 def _stateful_set_status(obj: apps.StatefulSet) -> tuple[str, bool]:
-    status, wanted, updated = obj.status, obj.spec.replicas, obj.status.updatedReplicas
+    status = obj.status
+    wanted = obj.spec.replicas
+    updated = obj.status.updatedReplicas
     if obj.metadata.generation > status.observedGeneration:
         return "Waiting for statefulset spec update to be observed...", False
     if status.readyReplicas < wanted:

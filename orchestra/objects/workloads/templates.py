@@ -47,10 +47,12 @@ def forget_copied_requests(
     before = {container.name: container.resources for container in _containers(old)}
     written = {container.name: container.resources for container in _containers(stated)}
     for container in _containers(new):
-        old_resources, own_resources = before.get(container.name), written.get(container.name)
+        old_resources = before.get(container.name)
+        own_resources = written.get(container.name)
         if old_resources is None or own_resources is None:
             continue
-        limits, requests = container.resources.limits, container.resources.requests
+        limits = container.resources.limits
+        requests = container.resources.requests
         for name, limit in old_resources.limits.items():
             is_copy = name in requests and requests[name] == limit and name not in own_resources.requests
             if is_copy and (name not in limits or limits[name] != limit):

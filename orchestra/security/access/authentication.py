@@ -84,7 +84,8 @@ class Authenticator:
 
     async def identify(self, context: Context, token: str) -> Identity:
         """The caller, whether or not its credential has expired. Raises: Unauthorized, Unavailable."""
-        origin, certificate = context.origin(), context.peer_certificate()
+        origin = context.origin()
+        certificate = context.peer_certificate()
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
             return Identity(UNSECURED)
         try:
@@ -119,7 +120,8 @@ class Authenticator:
         name = identity.user.name
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
-        if (own := self.caches[0].by_id.get(identity.credential)) is not None and own.HasField("session"):
+        own = self.caches[0].by_id.get(identity.credential)
+        if own is not None and own.HasField("session"):
             raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
         command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
         raise Unauthorized(

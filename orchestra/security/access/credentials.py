@@ -40,11 +40,13 @@ class Credentials:
     async def create(self, wanted: Credential, ttl_seconds: int) -> tuple[Credential, str]:
         """Stores a user's credential or a join token; returns it, and the token."""
         _check(wanted, ttl_seconds)
-        records, now = self._records, self._records.now_seconds()
+        records = self._records
+        now = self._records.now_seconds()
         token = new_token(os.urandom(TOKEN_RANDOM_BYTES))
         new: Credential = copy_of(wanted)
         new.id, new.token_hash = token_id(token), token_hash(token)
-        new.created_seconds, new.expires_seconds = now, ttl_seconds and now + ttl_seconds
+        new.created_seconds = now
+        new.expires_seconds = ttl_seconds and now + ttl_seconds
 
         def plan() -> CredentialChange:
             before = self.named(Credential.USER, new.name) if new.type == Credential.USER else []
@@ -66,8 +68,10 @@ class Credentials:
         _check(wanted, ttl_seconds)
         now = self._records.now_seconds()
         new: Credential = copy_of(wanted)
-        new.id, new.public_key = key_id(public_key), public_key
-        new.created_seconds, new.expires_seconds = now, now + ttl_seconds
+        new.id = key_id(public_key)
+        new.public_key = public_key
+        new.created_seconds = now
+        new.expires_seconds = now + ttl_seconds
 
         def plan() -> CredentialChange:
             old = self._records.by_id.get(new.id)
@@ -159,7 +163,8 @@ class Credentials:
 
     async def revoke(self, is_meant: Callable[[Credential], bool]) -> list[Credential]:
         """Removes credentials, and the join tokens that let them in: those may be on the same disk."""
-        by_id, revoked = self._records.by_id, list[Credential]()
+        by_id = self._records.by_id
+        revoked = list[Credential]()
 
         def plan() -> CredentialChange:
             meant = [each for each in by_id.values() if is_meant(each)][: _REMOVALS_MAX // 2]

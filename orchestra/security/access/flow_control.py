@@ -65,12 +65,11 @@ class FlowControl:
         self._classes = None
 
     def _configure(self) -> Classes:
-        schemas, levels = SCHEMAS, LEVELS
+        schemas = SCHEMAS
+        levels = LEVELS
         if self._caches and all(self._caches):
-            schemas, levels = (
-                _with_mandatory(self._caches[0], SCHEMAS),
-                _with_mandatory(self._caches[1], LEVELS),
-            )
+            schemas = _with_mandatory(self._caches[0], SCHEMAS)
+            levels = _with_mandatory(self._caches[1], LEVELS)
         self._seats.configure(levels.values())
         self._classes = Classes(schemas.values(), levels)
         return self._classes
@@ -138,7 +137,8 @@ class FlowControl:
 
         To the work, such a wait is a loop that is slow to wake it. A cancellation reaches it at once.
         """
-        pacing, flow = self.pacing, request.flow
+        pacing = self.pacing
+        flow = request.flow
         error: BaseException | None = None
         while True:
             began = time.monotonic()
@@ -168,7 +168,8 @@ class FlowControl:
             del awaited
 
     async def _wait_for_loop(self, request: Ticket) -> None:
-        request.waker, request.waits_since = asyncio.get_running_loop().create_future(), math.inf
+        request.waker = asyncio.get_running_loop().create_future()
+        request.waits_since = math.inf
         self.pacing.wait(request)
         self._resume()
         try:

@@ -159,7 +159,9 @@ class Gate:
 
         Raises: Unauthorized, Unavailable, BadRequest.
         """
-        metadata, epoch, source = context.invocation_metadata(), self.epoch, context.peer()
+        metadata = context.invocation_metadata()
+        epoch = self.epoch
+        source = context.peer()
         identity = await self._found(lambda: self._authenticator.identify(context, _token(metadata)))
         user, rights = impersonated(metadata)
         is_free = identity.user.is_superuser and not rights and not identity.expires_seconds
@@ -224,7 +226,8 @@ class Gate:
         """Logs and audits a call without valid credentials."""
         now = time.monotonic()
         if now - self._refusals_since > _REFUSALS_SECONDS:
-            self._refusals, self._refusals_since = set(), now
+            self._refusals = set()
+            self._refusals_since = now
         key = source.rpartition(":")[0], error.message
         if key not in self._refusals and len(self._refusals) < _REFUSALS_MAX:
             self._refusals.add(key)

@@ -67,7 +67,8 @@ class PortGuard:
 
         If the server cannot take them up, this master keeps the cluster from becoming secure.
         """
-        keys, current = self._gate.keys, self.tls
+        keys = self._gate.keys
+        current = self.tls
 
         def changed() -> None:
             nonlocal current
@@ -82,7 +83,9 @@ class PortGuard:
 
     def protect(self, method: Method) -> Method:
         """Wraps a method so that its calls pass the Gate first. Raises: KeyError if it has no rule."""
-        gate, path, inner = self._gate, method.path, method.behave
+        gate = self._gate
+        path = method.path
+        inner = method.behave
         describe = (
             next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
             or self._rules[path]
@@ -111,7 +114,8 @@ async def guarded(
     `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
     Flow control leaves out a call without `classify`, and every stream but a watch.
     """
-    visit, code = None, "CANCELLED"
+    visit = None
+    code = "CANCELLED"
     try:
         known = gate.known(context) or await gate.identify(context)
         visit = _Visit(gate, known, context, path, is_stream)
@@ -263,7 +267,8 @@ class _Visit(Caller):
 
     async def stream(self, behave: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
         """Serves a stream for as long as its caller may have it. Raises: ApiError."""
-        gate, task = self._gate, cast("asyncio.Task[Any]", asyncio.current_task())
+        gate = self._gate
+        task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.hold()
         gate.track(task, self, self._known.epoch)
         try:
@@ -301,7 +306,8 @@ class _Visit(Caller):
     def hold(self) -> Callable[[], None]:
         if self._known.is_free:
             return lambda: None
-        usage, user = self._gate.usage, self._known.identity.user
+        usage = self._gate.usage
+        user = self._known.identity.user
         if user.node and self.rests_on_objects:
             # A node's higher limit is for the streams of its pods, not for watches.
             user = User(f"{user.name} (watches)")
@@ -312,7 +318,8 @@ class _Visit(Caller):
         return self._context.time_remaining()
 
     def warn(self, text: str) -> None:
-        warning, before = (WARNING, text[:_WARNING_CHARS_MAX].encode()), self._context.trailing_metadata()
+        warning = (WARNING, text[:_WARNING_CHARS_MAX].encode())
+        before = self._context.trailing_metadata()
         if warning not in before:
             self._context.set_trailing_metadata((*before, warning))
 

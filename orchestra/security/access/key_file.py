@@ -22,7 +22,8 @@ def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
         return None
     except OSError as error:
         raise OrchestraError(f"{path}: cannot read the master's keys ({error.strerror})") from error
-    digest, body = data[:_DIGEST_BYTES], data[_DIGEST_BYTES:]
+    digest = data[:_DIGEST_BYTES]
+    body = data[_DIGEST_BYTES:]
     if hashlib.sha256(body).digest() != digest:
         raise OrchestraError(f"{path}: the keys are damaged, or this is no key file: {remedy}")
     return pb.MasterKeys.FromString(body)
@@ -30,7 +31,8 @@ def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
 
 def save_keys(path: Path, keys: pb.MasterKeys) -> None:
     """Writes the file atomically, for its owner only. Raises: OrchestraError."""
-    body, disk = keys.SerializeToString(), SystemDisk()
+    body = keys.SerializeToString()
+    disk = SystemDisk()
     try:
         disk.make_directory(path.parent)
         replace_file(disk, path, hashlib.sha256(body).digest() + body)

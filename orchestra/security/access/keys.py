@@ -52,7 +52,8 @@ class MasterKeys:
         self._take(stored.trust, stored.keyring)
 
     def _take(self, trust: pb.Trust, keyring: pb.Keyring) -> None:
-        self.trust, self.keyring = trust, keyring
+        self.trust = trust
+        self.keyring = keyring
         self.is_secure = trust.stage == pb.SECURE
         self.unretired = frozenset(each.id for each in trust.authorities if not each.retired)
         self._masters = frozenset(master.public_key for master in trust.masters.values())
@@ -88,7 +89,8 @@ class MasterKeys:
             )
         if trust.version <= self.trust.version:
             return
-        keyring, own = self.keyring, trust.masters.get(self.name)
+        keyring = self.keyring
+        own = trust.masters.get(self.name)
         if keyring.version < trust.keyring_version:
             if trust.HasField("clear_keyring"):
                 keyring = trust.clear_keyring
@@ -103,7 +105,8 @@ class MasterKeys:
     def name_service(self, hosts: Sequence[str]) -> None:
         """Puts the address and the names of the Service `kubernetes` into the certificate."""
         if hosts != self._service_hosts:
-            self._service_hosts, self._issued_for = hosts, None
+            self._service_hosts = hosts
+            self._issued_for = None
             self._take(self.trust, self.keyring)
             for listener in self._listeners:
                 listener()

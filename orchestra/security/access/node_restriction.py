@@ -33,7 +33,9 @@ _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 def is_bound(cache: Callable[[Kind], Informer], node: str, asked: Attributes) -> bool:
     """Whether the named object is bound to a node, or one of the node's pods uses it."""
-    kind, namespace, name = kinds.BY_PLURAL[asked.resource], asked.namespace, asked.name
+    kind = kinds.BY_PLURAL[asked.resource]
+    namespace = asked.namespace
+    name = asked.name
     if kind in (kinds.POD, kinds.RESOURCE_SLICE, kinds.VOLUME_ATTACHMENT):
         found = cache(kind).get(namespace, name)
         return found is not None and found.spec.nodeName == node
@@ -42,7 +44,8 @@ def is_bound(cache: Callable[[Kind], Informer], node: str, asked: Attributes) ->
         if volume is None:
             return False
         kind = kinds.PERSISTENT_VOLUME_CLAIM
-        namespace, name = volume.spec.claimRef.namespace, volume.spec.claimRef.name
+        namespace = volume.spec.claimRef.namespace
+        name = volume.spec.claimRef.name
     # A node writes its mirror pods itself, so their references give it nothing.
     pods = cache(kinds.POD).by_index(BY_NODE, node)
     return any(
@@ -104,7 +107,8 @@ def _node_refusal(node: str, request: Request) -> str:
         return f'node "{node}" is not allowed to modify node "{_name_of(request)}"'
     if request.operation is DELETE or not _stores_metadata(request):
         return ""
-    new, old = request.obj, request.old or core.Node()
+    new = request.obj
+    old = request.old or core.Node()
     if new.spec.HasField("configSource") and new.spec.configSource != old.spec.configSource:
         return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
     if request.operation is UPDATE:
@@ -129,7 +133,9 @@ def _node_refusal(node: str, request: Request) -> str:
 
 
 def _pod_refusal(node: str, request: Request) -> str:
-    new, old, subresource = request.obj, request.old, request.subresource
+    new = request.obj
+    old = request.old
+    subresource = request.subresource
     if subresource not in ("", "status", "eviction"):
         return f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
     if request.operation is CREATE:
@@ -186,7 +192,8 @@ def _referenced_resource(pod: core.Pod) -> str:
 def _claim_refusal(node: str, request: Request) -> str:
     if request.subresource != "status":
         return "may only update PVC status"
-    new, old = copy_of(request.obj), copy_of(request.old)
+    new = copy_of(request.obj)
+    old = copy_of(request.old)
     for claim in (new, old):
         claim.metadata.ClearField("resourceVersion")
         claim.metadata.ClearField("managedFields")

@@ -79,8 +79,10 @@ class Policy:
         if user.is_superuser or user.node:
             return ""
         for binding in self._bindings(user, "" if asked.path else asked.namespace):
-            if (role := self.role_of(binding)) is not None and allows(role.rules, asked):
-                own, reference = binding.metadata, binding.roleRef
+            role = self.role_of(binding)
+            if role is not None and allows(role.rules, asked):
+                own = binding.metadata
+                reference = binding.roleRef
                 keys = subject_keys(user, own.namespace)
                 subject = next(
                     s for s, key in zip(binding.subjects, subjects_of(binding), strict=True) if key in keys
@@ -102,12 +104,16 @@ class Policy:
 
         Raises: Forbidden beyond the bounds, since a namespace's admin could make each decision take seconds.
         """
-        seen, steps, size = set(), 0, 0
+        seen = set()
+        steps = 0
+        size = 0
         for binding in self._bindings(user, namespace):
-            role, rules = self.role_of(binding), ()
+            role = self.role_of(binding)
+            rules = ()
             if role is not None and id(role) not in seen:
                 seen.add(id(role))
-                rules, size = role.rules, size + role.ByteSize()
+                rules = role.rules
+                size = size + role.ByteSize()
             steps += 1 + len(rules)
             if steps > _RULES_MAX or size > _ROLES_BYTES_MAX:
                 raise Forbidden(

@@ -55,7 +55,8 @@ class ReadableParameters(Plugin):
         self._gate = gate
 
     async def admit(self, request: Request) -> None:
-        caller, spec = CALLER.get(), request.obj.spec
+        caller = CALLER.get()
+        spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY
         field, *others = ("paramKind",) if is_policy else ("paramRef", "policyName")
         is_same = request.old is not None and all(
@@ -78,7 +79,8 @@ class ReadableParameters(Plugin):
         )
 
     async def _for_binding(self, spec: ApiObject) -> tuple[Attributes, str]:
-        reference, policies = spec.paramRef, self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
+        reference = spec.paramRef
+        policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()
         group, resource = _resource(self._gate.policy.kinds, policies.get("", spec.policyName))
         verb = "get" if reference.name else "list"

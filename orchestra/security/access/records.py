@@ -88,7 +88,8 @@ class Records:
 
     async def follow(self) -> None:
         """Keeps the cache current after `load`. Endless."""
-        backoff, is_loaded = Backoff(*_RETRY_MS), True
+        backoff = Backoff(*_RETRY_MS)
+        is_loaded = True
         while True:
             try:
                 if not is_loaded:
@@ -264,7 +265,9 @@ class Records:
 
     async def maintain(self) -> None:
         """Does this master's part after each change of the Trust record. Endless."""
-        keys, backoff, logged = self.keys, Backoff(*_RETRY_MS), ""
+        keys = self.keys
+        backoff = Backoff(*_RETRY_MS)
+        logged = ""
         await keys.until(lambda: keys.trust.stage != pb.OPEN)
         while True:
             version = keys.trust.version
@@ -280,7 +283,9 @@ class Records:
 
     async def _do_own_part(self) -> None:
         keys = self.keys
-        stage, keyring_version, encrypted = keys.trust.stage, keys.keyring.version, len(keys.trust.encrypted)
+        stage = keys.trust.stage
+        keyring_version = keys.keyring.version
+        encrypted = len(keys.trust.encrypted)
         # A master confirms only what is on its disk, and what all its processes use.
         await keys.save()
         if keys.share is not None:
@@ -295,7 +300,8 @@ class Records:
                 trusts.register(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
-                own.stage, own.keyring_version = min(stage, keys.stage_max), keyring_version
+                own.stage = min(stage, keys.stage_max)
+                own.keyring_version = keyring_version
                 own.encrypted = encrypted
             trusts.maintain(trust, keyring, members, self.now_seconds())
 

@@ -206,7 +206,8 @@ class _OpeningWatch:
         return self
 
     async def __anext__(self) -> WatchBatch:
-        batch, opened = await anext(self._watch), self._opened
+        batch = await anext(self._watch)
+        opened = self._opened
         if not any(
             each.kv.value.startswith(_MARK) or (each.prev_kv and each.prev_kv.value.startswith(_MARK))
             for each in batch.events

@@ -41,7 +41,9 @@ class Sessions:
         """Stores a session that has not begun, and returns its code. 0 seconds stand for the default."""
         if not 0 <= seconds <= SECONDS_MAX:
             raise BadRequest(f"a session lasts at most {SECONDS_MAX // 86400} days")
-        records, user, code = self._records, caller.user, _new_token()
+        records = self._records
+        user = caller.user
+        code = _new_token()
         now = records.now_seconds()
         ends = min(now + (seconds or DEFAULT_SECONDS), self._end_of(caller))
         new = Credential(
@@ -67,7 +69,8 @@ class Sessions:
 
     def _end_of(self, caller: Caller) -> int:
         """Returns when the caller's own credential ends, if it is one that a person signs in with."""
-        user, own = caller.user, self._records.by_id.get(caller.credential)
+        user = caller.user
+        own = self._records.by_id.get(caller.credential)
         if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
             return 1 << 62
         if own is None or own.type != Credential.USER or own.HasField("session"):
@@ -98,10 +101,12 @@ class Sessions:
         token = _new_token(token_id(code))
 
         def plan() -> CredentialChange:
-            if (found := self._stored(code)) is None or found.session.has_begun:
+            found = self._stored(code)
+            if found is None or found.session.has_begun:
                 raise Unauthorized(f"this link has been used or has expired: {_AGAIN}")
             begun: Credential = copy_of(found)
-            begun.token_hash, begun.expires_seconds = token_hash(token), found.session.ends_seconds
+            begun.token_hash = token_hash(token)
+            begun.expires_seconds = found.session.ends_seconds
             begun.session.has_begun = True
             return [begun], ()
 

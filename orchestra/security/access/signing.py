@@ -35,7 +35,8 @@ async def review_request(
 
     Returns why the write is refused, or "" if it is not. Raises: Denied.
     """
-    caller, spec = CALLER.get(), new.spec
+    caller = CALLER.get()
+    spec = new.spec
     if old is None:
         _name_requester(spec, caller.user)
         if spec.signerName == CLIENT_SIGNER:
@@ -52,7 +53,8 @@ async def review_request(
 
 
 def _name_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
-    spec.username, spec.groups[:] = user.name, user.groups
+    spec.username = user.name
+    spec.groups[:] = user.groups
     spec.ClearField("uid")
     spec.ClearField("extra")
     if user.uid:
@@ -96,7 +98,8 @@ class MasterAuthority:
 
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
         """Signs a token of the account that ends with the Secret."""
-        its, now = account.metadata, self._records.now_seconds()
+        its = account.metadata
+        now = self._records.now_seconds()
         claims = Claims(key, its.namespace, its.name, its.uid, DEFAULT_AUDIENCES, now, now + TTL_SECONDS_MAX)
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
         return sign(bound, self._records.keys.keyring.token_keys[key])
@@ -118,7 +121,8 @@ class MasterAuthority:
             raise BadRequest(f"the request {problem}") from None
         if why := client_refusal(applicant, request.spec.usages):
             raise BadRequest(why)
-        records, (name,) = self._records, applicant.names
+        records = self._records
+        (name,) = applicant.names
         await records.ready()
         seconds = min(request.spec.expirationSeconds or _SECONDS_MAX, _SECONDS_MAX)
         if seconds >= _LONG_SECONDS:

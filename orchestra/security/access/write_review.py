@@ -132,7 +132,8 @@ class NodeRestriction(_CallerPlugin):
             owner = nodes.get("", node)
             if owner is None:
                 raise not_found(NODE.resource, node)
-            expected, given = owner.metadata.uid, request.obj.metadata.ownerReferences[0].uid
+            expected = owner.metadata.uid
+            given = request.obj.metadata.ownerReferences[0].uid
             if given != expected:
                 raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
 
@@ -149,7 +150,8 @@ class RightToCreate(_CallerPlugin):
     operations = (CREATE,)
 
     async def admit(self, request: Request) -> None:
-        caller, form = CALLER.get(), request.how.view or request.kind
+        caller = CALLER.get()
+        form = request.how.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
                 Attributes("create", form.group, form.plural, request.namespace, request.name)
@@ -162,8 +164,12 @@ class CallerObjects(_CallerPlugin):
     subresources = ("", "scale")
 
     async def admit(self, request: Request) -> None:
-        kind, new, old = request.kind, request.obj, request.old
-        user, limit, wrong = CALLER.get().user, self._gate.limits.objects, ""
+        kind = request.kind
+        new = request.obj
+        old = request.old
+        user = CALLER.get().user
+        limit = self._gate.limits.objects
+        wrong = ""
         if not limit or user.is_superuser:
             return
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
@@ -210,7 +216,8 @@ class NoEscalation(_CallerPlugin):
 
     async def _check_binding(self, user: User, request: Request) -> None:
         new = request.obj
-        roles, name = BY_NAME[new.roleRef.kind], new.roleRef.name
+        roles = BY_NAME[new.roleRef.kind]
+        name = new.roleRef.name
         # A denial also brings the caches up to date, for the role below.
         if await self._gate.allows(
             user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
@@ -233,7 +240,8 @@ class NoEscalation(_CallerPlugin):
         granted = list(islice(rights_of(others), _RIGHTS_MAX + 1))
         if len(granted) > _RIGHTS_MAX:
             raise _forbidden(kind, new, f"it grants more than {_RIGHTS_MAX} single rights: split the role")
-        missing, turn_ends = [], 0.0
+        missing = []
+        turn_ends = 0.0
         for right in granted:
             if not covers(held, right):
                 missing.append(_words(right))
@@ -255,7 +263,8 @@ def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
     """Whether an update changes only finalizers and owners, as a controller does that cleans up."""
     if old is None:
         return False
-    new, old = copy_of(new), copy_of(old)
+    new = copy_of(new)
+    old = copy_of(old)
     for obj in (new, old):
         for field in ("finalizers", "ownerReferences", "managedFields"):
             obj.metadata.ClearField(field)
@@ -293,7 +302,9 @@ class PodSecurityWarnings(_CallerPlugin):
         return has_pods and super().wants(kind, operation, subresource)
 
     async def admit(self, request: Request) -> None:
-        kind, new, old = request.kind, request.obj, request.old
+        kind = request.kind
+        new = request.obj
+        old = request.old
         pod = new if kind is POD else strategy_of(kind).pod_template(new)
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
@@ -314,7 +325,8 @@ class ForeignAddressWarning(_CallerPlugin):
     kinds = (SERVICE,)
 
     async def admit(self, request: Request) -> None:
-        new, old = request.obj, request.old
+        new = request.obj
+        old = request.old
         for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
             cidrs = self._gate.policy.cache(SERVICE_CIDR)
             await cidrs.wait_revision(self._store.revision)

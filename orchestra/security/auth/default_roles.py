@@ -237,7 +237,8 @@ def _roles_of_programs() -> list[rbac.ClusterRole]:
 
 def _roles_of_components() -> list[rbac.ClusterRole]:
     """The roles of Kubernetes' kubelet and controller manager. Virtual kubelets bind the first."""
-    leases, own_object = "coordination.k8s.io", "create delete get patch update"
+    leases = "coordination.k8s.io"
+    own_object = "create delete get patch update"
     reviews = _rule("create", "authentication.k8s.io", "tokenreviews")
     return [
         _role(

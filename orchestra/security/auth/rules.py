@@ -52,11 +52,14 @@ def rights_of(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
 
 def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
     """The keys under which to index a binding. `subject_keys` gives those of a user."""
-    namespace, keys = binding.metadata.namespace, []
+    namespace = binding.metadata.namespace
+    keys = []
     for subject in binding.subjects:
-        kind, name = subject.kind, subject.name
+        kind = subject.kind
+        name = subject.name
         if kind == "ServiceAccount":
-            kind, name = "User", service_account_user(subject.namespace or namespace, name).name
+            kind = "User"
+            name = service_account_user(subject.namespace or namespace, name).name
         keys.append(f"{namespace}/{kind}/{name}")
     return keys
 

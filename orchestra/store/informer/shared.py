@@ -67,7 +67,8 @@ class Informers:
     def _kind_changed(self, kind: Kind) -> None:
         if kind not in self._objects.kinds:
             self._informers.pop(kind, None)
-            if (name := self._tasks.pop(kind, None)) is not None and self._supervisor is not None:
+            name = self._tasks.pop(kind, None)
+            if name is not None and self._supervisor is not None:
                 self._supervisor.cancel(name)
         for changed in self._followers:
             changed(kind)

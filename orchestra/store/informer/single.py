@@ -266,7 +266,8 @@ class Informer(ObjectCache):
     async def _list(self, watch: ObjectWatch) -> None:
         """Replaces the cache by a new list. Subscribers see the differences only, and the deletions first."""
         self._is_applying = True
-        gone, changed = dict.fromkeys(self.all_keys()), list[ObjectEvent]()
+        gone = dict.fromkeys(self.all_keys())
+        changed = list[ObjectEvent]()
         is_first = not gone
         async for batch in watch:
             for event in batch.events:
@@ -292,7 +293,8 @@ class Informer(ObjectCache):
 
     async def _apply(self, batch: ObjectBatch) -> None:
         """Gives way between revisions only, so that nobody sees a part of a transaction."""
-        self._is_applying, revision = True, 0
+        self._is_applying = True
+        revision = 0
         for event in batch.events:
             if event.revision != revision:
                 revision = event.revision

@@ -323,14 +323,16 @@ class WatchHub:
         if self._ranges:
             return b""
         watched = (*self._keys, *self._prefixes)
-        first, last = min(watched), max(watched)
+        first = min(watched)
+        last = max(watched)
         same = 0
         while same < min(len(first), len(last)) and first[same] == last[same]:
             same += 1
         return first[:same]
 
     def _notify(self, event: Event) -> None:
-        key, revision = event.kv.key, event.kv.mod_revision
+        key = event.kv.key
+        revision = event.kv.mod_revision
         for watch in self._keys.get(key, ()):
             watch.changed(revision)
         for length in self._prefix_lengths:

@@ -220,7 +220,8 @@ def _encoded_txn(txn: Txn) -> bytes:
 
 
 def _encoded_compare(compare: Compare) -> bytes:
-    key, value = compare.key, compare.value
+    key = compare.key
+    value = compare.value
     data = _COMPARE_HEADS[compare.result][compare.target] + varint(len(key)) + key
     data += b"\x20" + varint(value) if isinstance(value, int) else _field(b"\x3a", value)
     if compare.range_end:
@@ -242,7 +243,8 @@ def _encoded_puts(puts: Sequence[Put]) -> bytes:
 
 def _encoded_op(op: Op) -> bytes:
     if isinstance(op, Put):
-        key, value = op.key, op.value
+        key = op.key
+        value = op.value
         data = b"".join((b"\x0a", varint(len(key)), key, b"\x12", varint(len(value)), value))
         if op.lease or op.prev_kv or op.ignore_value or op.ignore_lease:
             data += _put_options(op.lease, op.prev_kv, op.ignore_value, op.ignore_lease)
@@ -274,7 +276,9 @@ def _txn(message: pb.Txn) -> Txn:
 
 
 def _puts(message: pb.Puts) -> Sequence[Put]:
-    keys, values, leases = message.keys, message.values, message.leases
+    keys = message.keys
+    values = message.values
+    leases = message.leases
     if len(keys) != len(values) or len(leases) not in (0, len(keys)):
         raise ValueError("the keys, values and leases of puts differ in number")
     return tuple(map(Put, keys, values, leases)) if leases else tuple(map(Put, keys, values))

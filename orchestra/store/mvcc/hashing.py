@@ -43,9 +43,11 @@ def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash
         raise Compacted(machine.compact_revision)
     if revision > machine.revision:
         raise FutureRevision(revision, machine.revision)
-    until, compacted = revision or machine.revision, machine.compact_revision
+    until = revision or machine.revision
+    compacted = machine.compact_revision
     since = max(compacted, FIRST_REVISION)
-    keys, events = machine.keys(), machine.history.after(since)
+    keys = machine.keys()
+    events = machine.history.after(since)
 
     def work() -> KeyspaceHash:
         digest = blake2b(digest_size=4)

@@ -57,7 +57,8 @@ class History:
 
         Stops after `limit` events (0: no limit) or after a long search, but never within a revision.
         """
-        events, revisions = self._events, self._revisions
+        events = self._events
+        revisions = self._revisions
         at = bisect_left(revisions, revision)
         if at == len(events):
             return [], None
@@ -95,11 +96,13 @@ class History:
 
         It gives up after `dropped_max` events, and returns the revision that follows them.
         """
-        revision, left = self.revision_of(0), self.value_bytes
+        revision = self.revision_of(0)
+        left = self.value_bytes
         for event in self._events[:dropped_max]:
             if left <= value_bytes:
                 break
-            revision, left = event.kv.mod_revision + 1, left - len(event.kv.value)
+            revision = event.kv.mod_revision + 1
+            left = left - len(event.kv.value)
         return revision
 
     def compact(self, revision: int) -> None:

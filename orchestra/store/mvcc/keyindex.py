@@ -44,7 +44,8 @@ class KeyIndex(Generic[V]):
         leaf = bisect_right(self._bounds, key) - 1
         if self._is_shared[leaf]:
             self._unshare(leaf)
-        keys, values = self._keys[leaf], self._values[leaf]
+        keys = self._keys[leaf]
+        values = self._values[leaf]
         at = bisect_right(keys, key)
         if at and keys[at - 1] == key:
             values[at - 1] = value
@@ -104,8 +105,11 @@ class KeyIndex(Generic[V]):
         """Returns a map that later changes of this one do not affect. Any thread may read it."""
         self._is_shared = [True] * len(self._keys)
         copy: KeyIndex[V] = KeyIndex()
-        copy._bounds, copy._keys, copy._values = self._bounds[:], self._keys[:], self._values[:]
-        copy._is_shared, copy._size = self._is_shared[:], self._size
+        copy._bounds = self._bounds[:]
+        copy._keys = self._keys[:]
+        copy._values = self._values[:]
+        copy._is_shared = self._is_shared[:]
+        copy._size = self._size
         return copy
 
     def drain(self) -> Iterator[list[V]]:

@@ -159,7 +159,9 @@ class Machine:
             raise Compacted(self.compact_revision)
 
     def _range(self, request: Range, now: int) -> RangeResult:
-        key, range_end, revision = request.key, request.range_end, request.revision
+        key = request.key
+        range_end = request.range_end
+        revision = request.revision
         kvs: Iterable[KeyValue]
         is_past = 0 < revision < now
         if is_past:
@@ -170,7 +172,8 @@ class Machine:
                 found = self._past.at(key, revision, found)
             kvs, count = ((found,), 1) if found else ((), 0)
         else:
-            kvs, count = self._current.scan(key, range_end), self._current.count(key, range_end)
+            kvs = self._current.scan(key, range_end)
+            count = self._current.count(key, range_end)
             if is_past:
                 kvs = self._past.undone(revision, key, range_end, kvs)
                 count -= self._past.growth(revision, key, range_end)
@@ -246,7 +249,8 @@ class Machine:
             raise LeaseNotFound(put.lease)
 
     def _holds(self, compare: Compare) -> bool:
-        target, holds = _TARGETS[compare.target], _RESULTS[compare.result]
+        target = _TARGETS[compare.target]
+        holds = _RESULTS[compare.result]
         if not compare.range_end:
             if (found := self._current.get(compare.key)) is not None:
                 return bool(holds(target(found), compare.value))
@@ -283,7 +287,9 @@ class Machine:
         return main if self._events or self.history.newest_revision == main else self.revision
 
     def _put(self, put: Put, main: int) -> KeyValue | None:
-        key, value, lease = put.key, put.value, put.lease
+        key = put.key
+        value = put.value
+        lease = put.lease
         previous = self._current.get(key)
         if previous is None:
             kv = KeyValue(key, value, main, main, 1, lease)

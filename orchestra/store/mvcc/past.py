@@ -61,7 +61,8 @@ class Past:
         self._by_key: dict[bytes, list[Event]] = {}
         # The keys whose newest event is a deletion.
         self._tombstones: KeyIndex[KeyValue] = KeyIndex()
-        self._created, self._deleted = _KeyLog(), _KeyLog()
+        self._created = _KeyLog()
+        self._deleted = _KeyLog()
 
     def add(self, event: Event) -> None:
         """Adds the next event."""

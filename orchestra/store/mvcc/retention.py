@@ -34,7 +34,8 @@ def plan_compaction(machine: Machine, retention: Retention) -> Compact | None:
     if machine.alarms and machine.alarms.raised(AlarmType.CORRUPT):
         # The machine would refuse it.
         return None
-    history, growth = machine.history, max(len(machine) / retention.small_keys, 1)
+    history = machine.history
+    growth = max(len(machine) / retention.small_keys, 1)
     revisions = int(retention.revisions * min(growth, retention.revisions_growth))
     value_bytes = int(retention.value_bytes * min(growth, retention.bytes_growth))
     kept = machine.revision - machine.compact_revision

@@ -53,8 +53,10 @@ def _needs_sorting(request: Range) -> bool:
 
 
 def _filtered(request: Range, kvs: Iterable[KeyValue]) -> Iterable[KeyValue]:
-    min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
-    min_create, max_create = request.min_create_revision, request.max_create_revision
+    min_mod = request.min_mod_revision
+    max_mod = request.max_mod_revision
+    min_create = request.min_create_revision
+    max_create = request.max_create_revision
     return [
         kv
         for kv in kvs

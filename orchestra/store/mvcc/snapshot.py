@@ -84,7 +84,8 @@ def _bounded(kvs: Iterable[KeyValue | None]) -> Iterator[list[KeyValue]]:
             size += len(kv.key) + len(kv.value)
         if size >= CHUNK_BYTES:
             yield gathered
-            gathered, size = [], 0
+            gathered = []
+            size = 0
     if gathered:
         yield gathered
 
@@ -105,12 +106,15 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
 
     known: the keys of an older machine, whose unchanged records the new one shares.
     """
-    machine, has_head = Machine(), False
+    machine = Machine()
+    has_head = False
     # One object for each lease's id.
     ids: dict[int, int] = {}
 
     def decoded(message: pb.KeyValue) -> KeyValue:
-        created, modified, lease = message.create_revision, message.mod_revision, message.lease
+        created = message.create_revision
+        modified = message.mod_revision
+        lease = message.lease
         created = modified if created == modified else created
         kv = KeyValue(message.key, message.value, created, modified, message.version, ids.get(lease, lease))
         old = known.get(kv.key) if known else None
@@ -119,9 +123,11 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
     for data in chunks:
         chunk = pb.SnapshotChunk.FromString(data)
         if chunk.HasField("head"):
-            head, has_head = chunk.head, True
+            head = chunk.head
+            has_head = True
             machine.applied_index = head.applied_index
-            machine.revision, machine.compact_revision = head.revision, head.compact_revision
+            machine.revision = head.revision
+            machine.compact_revision = head.compact_revision
             for alarm in head.alarms:
                 machine.alarms.activate(decode_alarm(alarm))
         for each in chunk.leases:

@@ -47,7 +47,8 @@ class ApplyingWriter(Writer):
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
         how = self._in_version(kind, how, obj)
-        size, old = weight_of(obj), None
+        size = weight_of(obj)
+        old = None
         manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
 
         def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
@@ -160,7 +161,8 @@ def _applied(
         return new, managers
     scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
     new = scaling.scaled(old, scale, None, view)
-    new.metadata.name, new.metadata.namespace = scale.metadata.name, scale.metadata.namespace
+    new.metadata.name = scale.metadata.name
+    new.metadata.namespace = scale.metadata.namespace
     return new, managers
 
 

@@ -49,7 +49,8 @@ class Audiences(Generic[Audience]):
 
     def remove(self, wanted: Filter) -> None:
         """Removes the audience of a filter."""
-        term, terms = _term(wanted), self._index[wanted.scope]
+        term = _term(wanted)
+        terms = self._index[wanted.scope]
         del self.of[wanted], terms[term][wanted]
         self._terms[term[0]] -= 1
         if not terms[term]:
@@ -75,7 +76,8 @@ class Audiences(Generic[Audience]):
 
     def _terms_of(self, change: Event, name: str) -> dict[Term, None]:
         terms: dict[Term, None] = {(_ANY,): None, (_NAME, name): None}
-        by_node, by_label = self._terms[_NODE], self._terms[_LABEL]
+        by_node = self._terms[_NODE]
+        by_label = self._terms[_LABEL]
         if by_node or by_label:
             for kv in (change.prev_kv, change.kv if change.type == EventType.PUT else None):
                 if kv is not None:

@@ -212,10 +212,13 @@ async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
 
 def check_values(request: Write) -> None:
     """Refuses a caller's write that takes an object over a limit on its values."""
-    kind, new, old = request.kind, request.obj, request.old
+    kind = request.kind
+    new = request.obj
+    old = request.old
     if not (request.how.strict or request.how.manager) or request.operation is DELETE:
         return
-    subject, limit = f'{kind.singular} "{request.name}"', strategy_of(kind).values_max
+    subject = f'{kind.singular} "{request.name}"'
+    limit = strategy_of(kind).values_max
     # Only schemas and the content of custom objects are cheap enough for the higher limit.
     if has_many_values(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
         raise too_many_values(f"the metadata of {subject}", Strategy.values_max)
@@ -243,7 +246,8 @@ def _grows_over(new: ApiObject, old: ApiObject, limit: int) -> bool:
 
 def _validate(request: Write) -> None:
     """Raises Invalid for what refuses the write, and warns of the rest."""
-    how, found = request.how, request.violations()
+    how = request.how
+    found = request.violations()
     if found and (refusing := [each for each in found if how.strict or not each.lenient]):
         kind = request.kind.kind
         if how.strict:

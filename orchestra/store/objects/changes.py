@@ -141,7 +141,9 @@ class Events:
 
     def of(self, change: Event, wanted: Filter) -> ObjectEvent | None:
         """A change through the selectors: ADDED when an object begins to match, DELETED when it stops."""
-        kv, before, kind = change.kv, change.prev_kv, wanted.kind
+        kv = change.kv
+        before = change.prev_kv
+        kind = wanted.kind
         was = is_blind(change) if before is None else wanted.selects(before, self.decoder)
         if change.type == EventType.PUT and wanted.selects(kv, self.decoder):
             return self._event("MODIFIED" if was else "ADDED", kind, kv, kv.value, before)

@@ -89,15 +89,14 @@ class ClusterIps:
         """
         if old is not None and _asked(new.spec) == _asked(old.spec):
             return NO_CLAIMS
-        held, taken = rules.addresses_of(old), []
+        held = rules.addresses_of(old)
+        taken = []
         if new.spec.type != "ExternalName" and KUBERNETES in (
             cidrs := await service_cidrs(self._store, self._decoder)
         ):
-            ranges, networks, found = (
-                ranges_of(cidrs[KUBERNETES]),
-                service_networks(cidrs.values()),
-                Findings(),
-            )
+            ranges = ranges_of(cidrs[KUBERNETES])
+            networks = service_networks(cidrs.values())
+            found = Findings()
             rules.set_families(found, new, networks)
             for index, address in enumerate(rules.addresses_of(new)):
                 if address in held:
@@ -123,8 +122,10 @@ class ClusterIps:
         spec = service.spec
         if KUBERNETES not in cidrs or spec.type == "ExternalName":
             return NO_CLAIMS
-        ranges, networks = ranges_of(cidrs[KUBERNETES]), service_networks(cidrs.values())
-        held, kept = [], []
+        ranges = ranges_of(cidrs[KUBERNETES])
+        networks = service_networks(cidrs.values())
+        held = []
+        kept = []
         for address in rules.addresses_of(service):
             kv = await self._store.get(_key(address))
             if kv is not None and self._is_held(kv, service):
@@ -155,7 +156,8 @@ class ClusterIps:
         self, service: core.Service, held: Sequence[str], ranges: ClusterRanges, networks: Sequence[Network]
     ) -> list[Claim]:
         """Gives the Service an address of each of its families, and claims those that it does not hold."""
-        spec, claims = service.spec, list[Claim]()
+        spec = service.spec
+        claims = list[Claim]()
         if spec.clusterIP == HEADLESS:
             spec.clusterIPs[:] = [HEADLESS]
             return claims
@@ -196,6 +198,7 @@ class ClusterIps:
 
     def _refused(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
         record = self._decoder.decode(IP_ADDRESS, kv)
-        address, holder = record.metadata.name, parent_text(record)
+        address = record.metadata.name
+        holder = parent_text(record)
         why = f'Invalid value: "{address}": provided IP is already allocated (by {holder})'
         return invalid(SERVICE.kind, service.metadata.name, [Violation(address_path(index), why)])

@@ -65,7 +65,8 @@ class Committer:
         """
         if not self._quotas.wants(request):
             return await self._try(request, kv, request.claims)
-        namespace, backoff = request.namespace, None
+        namespace = request.namespace
+        backoff = None
         for _ in range(TRIES_UNDER_QUOTA):
             async with self._quotas.turn(namespace):
                 charged = await self._quotas.charge(request)
@@ -88,7 +89,8 @@ class Committer:
         compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged(kv)
         for premise in request.premises.values():
             compare += premise
-        look, more = [key], claims.released
+        look = [key]
+        more = claims.released
         if claims.taken:
             look += claims.keys
             compare += claims.compare
@@ -100,7 +102,8 @@ class Committer:
         elif kv is None:
             commit = await self.put_new(request.kind, {key: data}, compare, more, look)
         else:
-            begun, succeeded = self.pipeline.begin(kv, data), False
+            begun = self.pipeline.begin(kv, data)
+            succeeded = False
             try:
                 commit = await self._store.commit(compare, [Put(key, data, kv.lease), *more], look)
                 succeeded = commit.succeeded

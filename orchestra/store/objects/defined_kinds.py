@@ -88,7 +88,8 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
-        view, definition = request.how.view, self._kinds.definition(request.kind)
+        view = request.how.view
+        definition = self._kinds.definition(request.kind)
         if (
             view is not None
             and definition is not None
@@ -168,7 +169,8 @@ class DefinedKinds:
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)
             known = before._replace(revision=kv.mod_revision)
-        old, new = before.definition, known.definition
+        old = before.definition
+        new = known.definition
         if old is not None and (new is None or new.kind is not old.kind or new.uid != old.uid):
             self._forget(kv.key)
         self._known[kv.key] = known

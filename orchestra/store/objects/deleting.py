@@ -42,7 +42,8 @@ async def delete_matching(
         await give_way()
         await delete(obj.metadata.namespace, obj.metadata.name)
 
-    count, after = 0, None
+    count = 0
+    after = None
     try:
         while True:
             page = await lister.page(wanted, COLLECTION_PAGE, after=after)

@@ -44,11 +44,13 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
     digits = b"%d" % revision
     field = _FIELD_HEADS[len(digits)] + digits
     try:
-        size, start = value[1], 2
+        size = value[1]
+        start = 2
         if size > 0x7F:
             if value[2] <= 0x7F:
                 # Nearly all metadata is this long. Inline: read_varint would cost as much as the rest.
-                size, start = size & 0x7F | value[2] << 7, 3
+                size = size & 0x7F | value[2] << 7
+                start = 3
             else:
                 size, start = read_varint(value, 1)
     except IndexError as error:

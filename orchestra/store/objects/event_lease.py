@@ -28,7 +28,8 @@ class EventLease:
         now_ns = self._clock.monotonic_ns()
         if not self._lease or now_ns >= self._ends_ns or self._events + events > EVENTS_MAX:
             self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + SLICE_SECONDS)
-            self._ends_ns, self._events = now_ns + SLICE_SECONDS * NS_PER_SECOND, 0
+            self._ends_ns = now_ns + SLICE_SECONDS * NS_PER_SECOND
+            self._events = 0
         self._events += events
         return self._lease
 

@@ -93,10 +93,8 @@ class Evictor:
             _check(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         counted = pods if budgets.needs_replicas(budget) else ()
-        lookup, custom = (
-            await self._controllers(counted),
-            await custom_replicas(counted, self._kinds, self._read),
-        )
+        lookup = await self._controllers(counted)
+        custom = await custom_replicas(counted, self._kinds, self._read)
         now_ns = self._clock.wall_ns()
         _check(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
         leaving = copy_of(pod)
@@ -113,7 +111,8 @@ class Evictor:
         waiting: list[ApiObject] = list(pods)
         while waiting:
             obj = waiting.pop()
-            if (named := budgets.scalable_controller(obj)) is None or named in found:
+            named = budgets.scalable_controller(obj)
+            if named is None or named in found:
                 continue
             found[named] = await self._read(named[0], obj.metadata.namespace, named[1])
             if found[named] is not None:

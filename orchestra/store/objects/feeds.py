@@ -57,7 +57,10 @@ class _Link:
         self.next: _Link | None = None
 
     def fill(self, events: Sequence[ObjectEvent], revision: int, fed: int, following: "_Link") -> None:
-        self.events, self.revision, self.fed, self.next = events, revision, fed, following
+        self.events = events
+        self.revision = revision
+        self.fed = fed
+        self.next = following
         self.weight = sum([event.weight for event in events])
 
 
@@ -104,7 +107,8 @@ class Cursor:
 
     def take(self) -> ObjectBatch | None:
         """The next batch; None if there is none."""
-        link, weight = self._link, 0
+        link = self._link
+        weight = 0
         events: list[ObjectEvent] = []
         while link.next is not None and weight < BATCH_BYTES:
             events += link.events
@@ -158,7 +162,8 @@ class Feed:
         self._recent_since = self.revision
         self._recent_bytes = 0
         self._fed = self._swept = 0
-        self._bookmarked, self._bookmarked_at = self.revision, -math.inf
+        self._bookmarked = self.revision
+        self._bookmarked_at = -math.inf
         self._asking: dict[Cursor, None] = {}
         self._source = feeds.store.watch(*Filter(kind).keys(), start_revision=self.revision + 1, prev_kv=True)
         self._loop = asyncio.get_running_loop()
@@ -185,7 +190,8 @@ class Feed:
         return cursor
 
     def _since(self, revision: int, wanted: Filter) -> list[ObjectEvent]:
-        keys, event_of = wanted.keys(), self._feeds.events.of
+        keys = wanted.keys()
+        event_of = self._feeds.events.of
         changes = [c for c in self._recent if c.kv.mod_revision > revision and in_range(c.kv.key, *keys)]
         return [event for change in changes if (event := event_of(change, wanted)) is not None]
 
@@ -233,7 +239,9 @@ class Feed:
             if change.kv.mod_revision != revision and (weight >= BATCH_BYTES or tried >= _TURN_FILTERS):
                 await self._publish(told, revision)
                 await asyncio.sleep(0)
-                told, weight, tried = {}, 0, 0
+                told = {}
+                weight = 0
+                tried = 0
             revision = change.kv.mod_revision
             weight += self._keep(change)
             for audience in self._audiences.concerned(change):

@@ -44,7 +44,8 @@ class Filter:
     strings: tuple[bytes, ...] = field(init=False, compare=False)
 
     def __post_init__(self) -> None:
-        labels, fields = self.labels, self.fields
+        labels = self.labels
+        fields = self.fields
         everything = (labels is None or labels.everything) and (fields is None or fields.everything)
         object.__setattr__(self, "everything", everything and self.refine is None)
         texts = (
@@ -72,7 +73,9 @@ class Filter:
 
     def keys(self) -> tuple[bytes, bytes]:
         """The range of keys to read; one key if a field selector names the object."""
-        kind, namespace, name = self.kind, self.scope, self.exact("metadata.name")
+        kind = self.kind
+        namespace = self.scope
+        name = self.exact("metadata.name")
         if name and (namespace or not kind.namespaced):
             return kind.key(namespace, name).encode(), b""
         prefix = (f"{kind.prefix}{namespace}/" if namespace else kind.prefix).encode()
@@ -119,7 +122,8 @@ class Sieve:
     """
 
     def __init__(self, wanted: Filter, decoder: Decoder) -> None:
-        self._wanted, self._decoder = wanted, decoder
+        self._wanted = wanted
+        self._decoder = decoder
         self._verdicts: dict[bytes, bool] = {}
 
     def selected(self, kvs: Sequence[KeyValue]) -> Sequence[KeyValue]:
@@ -131,7 +135,8 @@ class Sieve:
             kvs = [kv for kv in kvs if string in kv.value]
         if len(kvs) < EXCERPTS_FROM or self._cut is None:
             return [kv for kv in kvs if wanted.selects(kv, self._decoder)]
-        cut, verdicts = self._cut, self._verdicts
+        cut = self._cut
+        verdicts = self._verdicts
         try:
             excerpts = [cut(kv.value) for kv in kvs]
             if len(verdicts) > _VERDICTS_MAX:

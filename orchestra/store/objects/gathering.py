@@ -32,7 +32,8 @@ class Gathering:
         if not self._pace.spend(self._now_ns(), len(first.events)):
             return first
         newest: dict[bytes, ObjectEvent] = {}
-        batch, self._watch = first, watch
+        batch = first
+        self._watch = watch
         timer = asyncio.get_running_loop().call_later(SECONDS_MAX, self.hurry)
         try:
             while True:

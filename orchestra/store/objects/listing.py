@@ -185,8 +185,11 @@ class Lister:
         if (page := await self._read_node(wanted, at, limit)) is not None:
             return page
         taken: list[KeyValue] = []
-        start, end, revision = at.start, wanted.keys()[1], max(at.revision, 0)
-        sieve, size = Sieve(wanted, self._decoder), CHUNK_KEYS
+        start = at.start
+        end = wanted.keys()[1]
+        revision = max(at.revision, 0)
+        sieve = Sieve(wanted, self._decoder)
+        size = CHUNK_KEYS
         while True:
             keys = min(CHUNK_KEYS, limit - len(taken)) if wanted.everything else size
             result = await self._store.range(Range(start, end, limit=keys if limit else 0, revision=revision))
@@ -209,7 +212,9 @@ class Lister:
                 and len(taken) * 100 < len(result.kvs)
             ):
                 # So few match that it reads all keys at once, since each read waits for the leader.
-                taken, revision, size = [], 0, 0
+                taken = []
+                revision = 0
+                size = 0
                 continue
             start = result.kvs[-1].key + b"\0"
             if wanted.refine is None:

@@ -61,7 +61,8 @@ class NodeIndex:
         """
         if self._building is not None:
             return None
-        known, (start, end) = self._revision, self._range
+        known = self._revision
+        (start, end) = self._range
         found = await self._store.range(Range(start, b"" if known else end, count_only=True))
         if found.count > AT_ONCE_PODS:
             self._building = self._building or asyncio.create_task(

@@ -70,7 +70,10 @@ class NodePorts:
 
         Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
         """
-        spec, held, named, claims = new.spec, _named(old), _named(new), []
+        spec = new.spec
+        held = _named(old)
+        named = _named(new)
+        claims = []
         for number, path in named.items():
             if number in held:
                 continue

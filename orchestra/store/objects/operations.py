@@ -145,7 +145,9 @@ class Update(Write):
             self._default_whole()
 
     def prepare(self, now_ns: int) -> bool:
-        wanted, old, part = self.obj, self.old, self._part
+        wanted = self.obj
+        old = self.old
+        part = self._part
         if self.how.strict:
             strict.check_update(wanted, old, part)
         self.obj = lifecycle.prepare_update(wanted, old, subresource=part, now_ns=now_ns)
@@ -156,7 +158,8 @@ class Update(Write):
         return bool(self.obj != old)
 
     def violations(self) -> list[Violation]:
-        new, old = self.obj, self.old
+        new = self.obj
+        old = self.old
         if self.subresource != "status":
             return validate_update(new, old, self._part) + self._view_violations()
         found = validate_status_update(new, old)

@@ -175,7 +175,8 @@ def _check_type(
     old: ApiObject, stated: tuple[object, object], type_: tuple[str, str], patch_type: str, how: WriteOptions
 ) -> None:
     """Refuses a patched object whose apiVersion and kind, `stated`, are not `type_`. Raises: ApiError."""
-    name, is_custom = old.metadata.name, schema_of(type(old)).is_custom
+    name = old.metadata.name
+    is_custom = schema_of(type(old)).is_custom
     api_version, kind = (
         default if given is None or given == "" else given
         for given, default in zip(stated, type_, strict=True)
@@ -335,7 +336,8 @@ def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mappin
 
     `templates.forget_copied_requests` explains why. Requests that the manifest states are kept.
     """
-    template, old = template_of(new), template_of(current)
+    template = template_of(new)
+    old = template_of(current)
     if template is None or old is None:
         return
     written = template_of(decode(type(new), _content(manifest), strict=False).message)

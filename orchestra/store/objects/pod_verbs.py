@@ -62,7 +62,8 @@ class PodWriter(ApplyingWriter):
         """delete(), for a pod, within its disruption budgets. Raises: also TooManyRequests if one refuses."""
         if not cause.is_delete:
             # Webhooks come before budgets: operators move a pod themselves when they hear of its eviction.
-            metadata, dry_run = meta.ObjectMeta(namespace=namespace, name=name), is_dry_run(options)
+            metadata = meta.ObjectMeta(namespace=namespace, name=name)
+            dry_run = is_dry_run(options)
             asked = policy.Eviction(
                 metadata=metadata, deleteOptions=options if options and options.ByteSize() else None
             )
@@ -104,7 +105,8 @@ class PodWriter(ApplyingWriter):
                 annotations=annotations,
             )
             asked = core.Binding(metadata=metadata, target=core.ObjectReference(kind="Node", name=node_name))
-            resource, part = POD if is_subresource else _BINDINGS, "binding" * is_subresource
+            resource = POD if is_subresource else _BINDINGS
+            part = "binding" * is_subresource
             # The transaction of the binding finds out if the known configurations are outdated.
             binding: core.Binding = await self.reviewing.review_part(
                 resource, part, namespace, name, _BINDING, asked,
@@ -113,10 +115,12 @@ class PodWriter(ApplyingWriter):
             return binding
 
         async def request(old: ApiObject) -> Bind:
-            node, added = node_name, annotations
+            node = node_name
+            added = annotations
             if dry_run or not self.reviewing.configurations.current.is_empty:
                 binding = await reviewed()
-                node, added = binding.target.name, binding.metadata.annotations
+                node = binding.target.name
+                added = binding.metadata.annotations
             if how.strict:
                 strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
             lifecycle.check_same_object(POD, old.metadata, uid, resource_version)

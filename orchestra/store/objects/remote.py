@@ -202,7 +202,8 @@ def aggregated_server(service: ApiObject) -> Server:
 
 def service_server(reference: ApiObject, ca_bundle: bytes) -> Server:
     """Returns the server behind a ServiceReference."""
-    namespace, name = reference.namespace, reference.name
+    namespace = reference.namespace
+    name = reference.name
     return Server(f"{name}.{namespace}.svc", reference.port or 443, (namespace, name), ca_bundle)
 
 

@@ -62,7 +62,8 @@ class Retrier:
             existing = written.kv
             if existing is not None and not is_generated:
                 break
-        kind, name = request.kind, request.name
+        kind = request.kind
+        name = request.name
         if existing is None:
             raise modified(kind, name)
         message = f'{kind.resource} "{name}" already exists'

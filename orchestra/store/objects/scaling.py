@@ -55,7 +55,8 @@ def scaled(
     Raises: PreconditionFailed when `current_replicas` is not what the object has; Invalid.
     """
     obj = copy_of(old)
-    kind, name = kind_of(obj), obj.metadata.name
+    kind = kind_of(obj)
+    name = obj.metadata.name
     if scale.spec.replicas < 0 and kind.is_built_in:
         violation = Violation(
             "spec.replicas", f"Invalid value: {scale.spec.replicas}: must be greater than or equal to 0"

@@ -75,7 +75,8 @@ class PodSeries:
         async def request() -> Create:
             nonlocal is_first_try
             prototype, is_first_try = self._prototype if is_first_try else None, False
-            uid, suffix = self._new_uid(), self._suffix()
+            uid = self._new_uid()
+            suffix = self._suffix()
             if prototype is not None and prototype.seconds == self._clock.wall_ns() // NS_PER_SECOND:
                 return self._copy(prototype, uid, suffix)
             self._prototype = None
@@ -96,8 +97,10 @@ class PodSeries:
         """Makes an admitted pod the prototype, unless a copy of it could differ from a pod of its own."""
         if request.is_reviewed or request.claims is not NO_CLAIMS or self._template.metadata.name:
             return
-        metadata, data = request.obj.metadata, request.obj.SerializeToString()
-        name, volume = metadata.name.encode(), b""
+        metadata = request.obj.metadata
+        data = request.obj.SerializeToString()
+        name = metadata.name.encode()
+        volume = b""
         if token_volume.named(self._template.spec) is None:
             added = token_volume.named(request.obj.spec)
             volume = b"" if added is None else added.name.encode()

@@ -76,7 +76,8 @@ class ObjectStore(PodWriter):
         self.remote = remote or Remote()
         self._plugins = plugins
         self._reviewers = reviewers
-        decoder, rng = decoder or Decoder(), rng or random.Random()
+        decoder = decoder or Decoder()
+        rng = rng or random.Random()
         self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng)
         self.webhooks = webhooks or Webhooks(self.remote, rng)
         configurations = configurations or Configurations(GuardedStore(store), decoder, authorize)
@@ -236,7 +237,8 @@ class ObjectStore(PodWriter):
         form: see list_encoded().
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
-        store, since = self._guarded_store, (revision or 0, initial, self._feeds if shared else None)
+        store = self._guarded_store
+        since = (revision or 0, initial, self._feeds if shared else None)
         if form is None or kind.is_built_in:
             return ObjectWatch(store, self.decoder, Filter(kind, namespace, labels, fields), *since)
         from orchestra.store.objects.custom.reading import ServedWatch

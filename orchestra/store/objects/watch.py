@@ -74,15 +74,18 @@ class ObjectWatch:
 
     async def __anext__(self) -> ObjectBatch:
         while not self._closed:
-            batch, cursor = None, self._cursor
+            batch = None
+            cursor = self._cursor
             if self._behind:
                 await (asyncio.sleep(0) if self._feeds is None else self._feeds.turn())
                 self._behind = False
             elif cursor is None:
                 batch = await (self._read_existing() if self._initial else self._read_history())
             elif cursor.dropped:
-                self._revision, self._cursor = cursor.revision, None
-                self._may_join, self._behind = False, True
+                self._revision = cursor.revision
+                self._cursor = None
+                self._may_join = False
+                self._behind = True
             else:
                 batch = cursor.take()
                 self._behind = cursor.unread > 0
@@ -94,17 +97,20 @@ class ObjectWatch:
         raise StopAsyncIteration
 
     async def _read_existing(self) -> ObjectBatch | None:
-        wanted, kvs = self._wanted, self._existing
+        wanted = self._wanted
+        kvs = self._existing
         if kvs is None:
             await reach(self._store, self._revision)
             await self._turn()
             result = await self._store.range(Range(*wanted.keys()))
             sieve = Sieve(wanted, self._events.decoder)
             selected = result.kvs if wanted.everything else await sieve.all_selected(result.kvs)
-            self._revision, self._existing = result.revision, deque(selected)
+            self._revision = result.revision
+            self._existing = deque(selected)
             self._behind = self._feeds is not None
             return None
-        events, weight = [], 0
+        events = []
+        weight = 0
         for _ in range(min(CHUNK_KEYS, len(kvs))):
             events.append(self._events.existing(wanted.kind, kv := kvs.popleft()))
             if (weight := weight + len(kv.value)) >= BATCH_BYTES:
@@ -167,7 +173,9 @@ class ObjectWatch:
 
     def _next_changes(self) -> ObjectBatch | None:
         """The next whole revisions of the store's last batch."""
-        changes, events, weight = self._changes, [], 0
+        changes = self._changes
+        events = []
+        weight = 0
         while changes and (weight < BATCH_BYTES or changes[0].kv.mod_revision == self._revision):
             change = changes.popleft()
             self._revision = change.kv.mod_revision

@@ -137,7 +137,8 @@ class Writer:
         how = self._in_version(kind, how, obj)
 
         async def request() -> Create:
-            uid, suffix = self.new_uid(), self._suffix()
+            uid = self.new_uid()
+            suffix = self._suffix()
             if has_many_values(kind):
                 # Parsing a large one has just taken much of this event loop iteration.
                 await asyncio.sleep(0)
@@ -266,7 +267,8 @@ class Writer:
         Raises: BadRequest, Invalid (also for unknown fields), NotFound, Conflict when the patch contains a
         resourceVersion that is not the newest.
         """
-        how, read = self._in_version(kind, how), partial(patching.read_patch, patch, patch_type)
+        how = self._in_version(kind, how)
+        read = partial(patching.read_patch, patch, patch_type)
         body, repeated = await self._pure(kind, how, weight(patch), read)
         # A few operations that copy can make an object large.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
@@ -401,7 +403,8 @@ class Writer:
                 if await self._guarded_store.holds(first.assumed):
                     raise
             else:
-                if (commit := await self._committer.put_new(EVENT, values, first.assumed)).succeeded:
+                commit = await self._committer.put_new(EVENT, values, first.assumed)
+                if commit.succeeded:
                     return commit.revision
             self._facts.forget(first)
         raise modified(EVENT, name)

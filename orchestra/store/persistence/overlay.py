@@ -53,7 +53,8 @@ class OverlayDisk(SystemDisk):
 
     def rename(self, old: Path, new: Path) -> None:
         content = bytearray(self.read(old))
-        self._files[old], self._files[new] = None, content
+        self._files[old] = None
+        self._files[new] = content
 
     def remove(self, path: Path) -> None:
         self.size(path)

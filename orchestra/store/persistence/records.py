@@ -107,7 +107,8 @@ class RecordReader:
         return self
 
     def __next__(self) -> Record:
-        data, offset = self._data, self.offset
+        data = self._data
+        offset = self.offset
         if offset == len(data):
             raise StopIteration
         found = self._read_at(offset)

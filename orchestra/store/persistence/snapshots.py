@@ -253,7 +253,8 @@ def read_chunks(
     if identity is not None:
         identity.check(path, header, MAGIC)
     digest = blake2b(encode_header(header), digest_size=DIGEST_BYTES)
-    offset, expected = HEADER_BYTES, 1
+    offset = HEADER_BYTES
+    expected = 1
     while True:
         head = _read(disk, path, offset, HEAD_BYTES)
         length = bytes_after_head(head)
@@ -276,7 +277,8 @@ def read_chunks(
             return
         yield record.payload
         digest.update(data)
-        offset, expected = offset + len(data), expected + 1
+        offset = offset + len(data)
+        expected = expected + 1
 
 
 def _read(disk: Disk, path: Path, offset: int, length: int) -> bytes:

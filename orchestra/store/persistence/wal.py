@@ -157,7 +157,8 @@ class Wal:
                 found = f"record {record.index} stands where {expected} should"
                 raise Damaged(segment.path, offset, found, REMEDY)
             yield record
-            expected, offset = expected + 1, reader.offset
+            expected = expected + 1
+            offset = reader.offset
         segment.size = reader.offset
         fault = reader.fault
         if fault is None:

@@ -195,7 +195,9 @@ class RaftCore:
         if state.pending_bytes and state.pending_bytes + size > bound:
             raise TooManyPending(f"{state.pending_bytes} bytes are not committed yet: try again in a moment")
         state.pending_bytes += size
-        first, term, kind = state.log.last_index + 1, state.term, EntryKind.NORMAL
+        first = state.log.last_index + 1
+        term = state.term
+        kind = EntryKind.NORMAL
         state.log.extend_normal([Entry(term, index, kind, data) for index, data in enumerate(datas, first)])
         return first
 

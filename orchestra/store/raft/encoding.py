@@ -122,8 +122,10 @@ def message_to_wire(message: Message) -> pb.PeerMessage:
         case AppendRequest():
             wire = pb.PeerMessage()
             request = wire.append_request
-            request.term, request.commit = message.term, message.commit
-            request.prev_index, request.prev_term = message.prev_index, message.prev_term
+            request.term = message.term
+            request.commit = message.commit
+            request.prev_index = message.prev_index
+            request.prev_term = message.prev_term
             add = request.entries.add
             for entry in message.entries:
                 _fill_entry(add(), entry)

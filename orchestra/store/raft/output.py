@@ -38,7 +38,8 @@ def make_ready(state: State) -> Ready | None:
     flush_reads(state)
     log = state.log
     changed = state.is_vote_unsaved
-    entries, state.unwritten_bytes = log.hand_out(), 0
+    entries = log.hand_out()
+    state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
         # They are applied after the sync, so the only member can commit them now.
         commit(state, log.last_index)
@@ -72,7 +73,10 @@ def make_ready(state: State) -> Ready | None:
         reads=state.reads.answers,
         snapshots_wanted=state.snapshots_wanted,
     )
-    state.out, state.chunks, state.snapshots_wanted, state.reads.answers = [], [], [], []
+    state.out = []
+    state.chunks = []
+    state.snapshots_wanted = []
+    state.reads.answers = []
     return ready
 
 
@@ -107,10 +111,13 @@ def make_interim(state: State) -> Ready | None:
     for message in state.out:
         (held if _waits_for_disk(state, message) else now).append(message)
     state.out = held[-_HELD_MAX:]
-    committed, reads, wanted = _to_apply(state), state.reads.answers, state.snapshots_wanted
+    committed = _to_apply(state)
+    reads = state.reads.answers
+    wanted = state.snapshots_wanted
     if not (now or committed or reads or wanted):
         return None
-    state.snapshots_wanted, state.reads.answers = [], []
+    state.snapshots_wanted = []
+    state.reads.answers = []
     return Ready(send_now=now, committed=committed, reads=reads, snapshots_wanted=wanted)
 
 

@@ -154,6 +154,10 @@ def abandon_reads(state: State) -> None:
             state.out.append(ReadResponse(state.node, frm, state.term, id, 0))
     unanswered = [id for ids, _ in reads.forwarded.values() for id in ids]
     reads.answers.extend(ReadState(id, None) for id in [*unanswered, *reads.fresh])
-    reads.asked, reads.waiting, reads.fresh = [], [], []
-    reads.forwarded, reads.confirmed, reads.sent = {}, {}, {}
+    reads.asked = []
+    reads.waiting = []
+    reads.fresh = []
+    reads.forwarded = {}
+    reads.confirmed = {}
+    reads.sent = {}
     reads.lease_until = 0

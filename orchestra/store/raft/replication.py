@@ -113,7 +113,9 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
         return
     progress.active = True
     progress.paused = False
-    progress.received, progress.stalled, progress.cold = message.received, message.stalled, message.cold
+    progress.received = message.received
+    progress.stalled = message.stalled
+    progress.cold = message.cold
     if message.received > progress.match:
         if progress.state is ProgressState.PROBE and message.received + 1 >= state.log.first_index:
             progress.replicate()
@@ -159,7 +161,8 @@ def send_entries(state: State) -> None:
 
 
 def _stream(state: State, node: int, progress: Progress) -> None:
-    settings, log = state.settings, state.log
+    settings = state.settings
+    log = state.log
     sent = False
     while progress.next <= log.last_index and not progress.is_full(
         settings.inflight_max, settings.inflight_bytes_max

@@ -37,7 +37,8 @@ def _reset(state: State, term: int, leader: int) -> None:
     if state.is_leader or state.leader != leader:
         abandon_reads(state)
     state.leader = leader
-    state.votes, state.ballot = {}, {}
+    state.votes = {}
+    state.ballot = {}
     state.followers = {}
     state.leaving = {}
     state.snapshots_wanted = []

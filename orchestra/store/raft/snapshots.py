@@ -32,7 +32,8 @@ def handle_chunk(state: State, message: SnapshotChunk) -> None:
     """Takes the next chunk. After the last one the snapshot is installed."""
     if state.install is not None or state.stalled:
         return
-    log, mark = state.log, message.mark
+    log = state.log
+    mark = message.mark
     if log.term_at(mark.index) == mark.term:
         # The log has all entries of the snapshot, and they are committed. Later entries stay (paper §7).
         log.commit_to(mark.index)
@@ -71,7 +72,8 @@ def abandon(state: State, ready: Ready) -> Ready:
     dropped: list[type[Message]] = [SnapshotResponse]
     hard_state = ready.hard_state
     # Also drops chunks that arrived later.
-    state.incoming, state.chunks = None, []
+    state.incoming = None
+    state.chunks = []
     state.out = [message for message in state.out if not isinstance(message, SnapshotResponse)]
     if state.install is not None:
         state.install = None
@@ -80,7 +82,8 @@ def abandon(state: State, ready: Ready) -> Ready:
         if hard_state is not None:
             hard_state = replace(hard_state, commit=min(state.log.commit, state.log.durable))
     answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped))]
-    index, stream = newest.mark.index, newest.stream
+    index = newest.mark.index
+    stream = newest.stream
     answers.append(
         SnapshotResponse(state.node, newest.frm, state.term, index, 0, stream=stream, refused=True)
     )

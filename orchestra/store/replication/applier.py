@@ -42,7 +42,9 @@ class Applier:
 
         Raises: WrongIdentity for a command of a newer version.
         """
-        machine, proposals, history = self.machine, self._proposals, self.machine.history
+        machine = self.machine
+        proposals = self._proposals
+        history = self.machine.history
         events = len(history)
         for entry in entries:
             if abs(len(history) - events) >= _SLICE_EVENTS:

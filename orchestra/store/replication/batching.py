@@ -64,7 +64,9 @@ class Batching:
             self._callers = waiting
             self.end()
             return False
-        self.wanted, self._size, self._due = wanted, unsent, False
+        self.wanted = wanted
+        self._size = unsent
+        self._due = False
         self._timer = self._loop.call_at(now + _PAUSE_SECONDS, self._look)
         return True
 

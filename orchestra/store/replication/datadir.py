@@ -150,7 +150,8 @@ class DataDirectory:
             writer.abort()
             return None
         size = _committed(writer)
-        self.mark, self.snapshot_bytes = mark, size
+        self.mark = mark
+        self.snapshot_bytes = size
         return self.journal.drop_through(self.snapshots.prune())
 
     def snapshot_chunks(self, index: int) -> Generator[bytes]:
@@ -195,7 +196,8 @@ class DataDirectory:
         except DiskFull:
             self.snapshots.discard(mark.index)
             raise
-        self.mark, self.snapshot_bytes = mark, size
+        self.mark = mark
+        self.snapshot_bytes = size
         self.journal.drop_through(self.snapshots.prune())
         self.machine = machine
         return machine

@@ -32,11 +32,13 @@ class DiskPace:
 
     def look(self, now: float) -> None:
         """The write is still under way."""
-        self._began, self._looked = now - self.waiting(now), now
+        self._began = now - self.waiting(now)
+        self._looked = now
 
     def end(self, now: float) -> float:
         """The write has ended. Returns how long it took."""
-        took, self._began = self.waiting(now), None
+        took = self.waiting(now)
+        self._began = None
         self.writes += 1
         self.seconds += took
         if took >= SLOW_SECONDS:

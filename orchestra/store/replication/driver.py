@@ -133,7 +133,8 @@ class Driver:
 
     async def run(self) -> None:
         """Until `stop`. Raises: StorageError, MemberRemoved."""
-        core, links = self.core, self._links
+        core = self.core
+        links = self._links
         restored = False
         self._take_in()
         while not self._stopping:
@@ -224,7 +225,8 @@ class Driver:
     def _take_in(self) -> None:
         # Messages before the tick: after a pause, the leader's heartbeat may be among them.
         inbox, self._inbox = self._inbox, []
-        handlers, step = self._handlers, self.core.step
+        handlers = self._handlers
+        step = self.core.step
         for message in inbox:
             handlers.get(type(message), step)(message)
         if self._ticking.due:
@@ -253,7 +255,8 @@ class Driver:
         self._events.ticked()
 
     def _send_proposals(self) -> None:
-        proposals, batching = self._proposals, self._requests.batching
+        proposals = self._proposals
+        batching = self._requests.batching
         if self.core.role is not Role.LEADER:
             # The leader batches them.
             batching.end()
@@ -329,7 +332,8 @@ class Driver:
         entries = ready.committed
         if not entries:
             return
-        machine, at = self._applier.machine, 0
+        machine = self._applier.machine
+        at = 0
         while at < len(entries):
             if at:
                 await asyncio.sleep(0)

@@ -140,7 +140,8 @@ class MemberElection:
         named = self._named
         leader = named if named is not None and named.name == position.leader_name else None
         if leader != self._leader or key is not self._key:
-            self._leader, self._key = leader, key
+            self._leader = leader
+            self._key = key
             self.notify()
 
     def notify(self) -> None:

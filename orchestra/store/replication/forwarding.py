@@ -37,7 +37,8 @@ class Forwarding:
         """Appends unsent proposals to this leader's log, or sends them to the leader. Without one
         they wait.
         """
-        core, proposals = self._core, self._proposals
+        core = self._core
+        proposals = self._proposals
         if core.role is Role.LEADER:
             for _ in range(_BATCHES):
                 batch = proposals.take()
@@ -58,7 +59,8 @@ class Forwarding:
 
     def resend(self, older_than: float) -> None:
         """Sends proposals to the leader again that were sent before a time and are not applied yet."""
-        core, proposals = self._core, self._proposals
+        core = self._core
+        proposals = self._proposals
         if core.role is Role.LEADER or not core.leader:
             return
         oldest = proposals.oldest_sent_at()

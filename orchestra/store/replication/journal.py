@@ -85,7 +85,8 @@ class Journal:
 
     def create(self, mark: SnapshotMark) -> None:
         """Makes a new log that begins after `mark`. Raises: StorageError, OSError."""
-        self._mark, self._last = mark, mark.index
+        self._mark = mark
+        self._last = mark.index
         self._hard_state = HardState(mark.term, 0, mark.index)
         self._wal.create()
         self._ends = [0]
@@ -104,7 +105,9 @@ class Journal:
         replay = _Replay(self._wal, heads[start], self._ends)
         for position, record in self._wal.replay(start):
             replay.take(position, record)
-        self._hard_state, self._mark, self._last = replay.hard_state, replay.mark, replay.last
+        self._hard_state = replay.hard_state
+        self._mark = replay.mark
+        self._last = replay.last
         self._check(snapshot, replay.first)
         at = snapshot.index - replay.first
         is_known = at < 0 or (at < len(replay.entries) and replay.entries[at].term == snapshot.term)
@@ -168,7 +171,9 @@ class Journal:
             records.append((HARD_STATE, encode_hard_state(wanted)))
         if records:
             self._wal.append(records)
-        self._hard_state, self._unwritten, self._last = wanted, None, last
+        self._hard_state = wanted
+        self._unwritten = None
+        self._last = last
         if entries:
             _replaced(self._ends, self._wal.segment_count, before)
             self._ends[-1] = last
@@ -177,7 +182,8 @@ class Journal:
         known = self.hard_state
         last = self._last
         if entries:
-            first, last = entries[0].index, entries[-1].index
+            first = entries[0].index
+            last = entries[-1].index
             if not known.commit < first <= self._last + 1 or last - first + 1 != len(entries):
                 raise ValueError(
                     f"entries {first} to {last} cannot follow {self._last}, committed {known.commit}"
@@ -203,8 +209,10 @@ class Journal:
         records = [] if early == known else [(HARD_STATE, encode_hard_state(early))]
         records.append((INSTALLED, encode_mark(mark)))
         self._wal.append(records)
-        self._hard_state, self._unwritten = wanted, None
-        self._mark, self._last = mark, mark.index
+        self._hard_state = wanted
+        self._unwritten = None
+        self._mark = mark
+        self._last = mark.index
         _replaced(self._ends, self._wal.segment_count, 0)
 
     # Bounding.
@@ -296,7 +304,10 @@ class _Replay:
     def _installed(self, position: int, mark: SnapshotMark) -> str:
         if mark.term > self.hard_state.term or mark.index < self.hard_state.commit:
             return f"a snapshot at entry {mark.index} of term {mark.term} after {self.hard_state}"
-        self.mark, self.last, self.first, self.entries = mark, mark.index, mark.index + 1, []
+        self.mark = mark
+        self.last = mark.index
+        self.first = mark.index + 1
+        self.entries = []
         self.hard_state = replace(self.hard_state, commit=mark.index)
         _replaced(self._ends, position + 1, 0)
         return ""

@@ -52,8 +52,11 @@ class Leadership:
 
     def tick(self, late_seconds: float) -> None:
         """Sends the probes that are due, and hands the leadership over if there is a reason."""
-        core, placement, now = self._core, self._placement, self._time()
-        leads, voters = core.role is Role.LEADER, core.configuration.voters
+        core = self._core
+        placement = self._placement
+        now = self._time()
+        leads = core.role is Role.LEADER
+        voters = core.configuration.voters
         placement.ticked(now, late_seconds)
         self._links.send(placement.probes(now, voters, leads=leads))
         if not leads:

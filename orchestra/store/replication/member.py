@@ -184,7 +184,8 @@ class Member(MemberView):
         return member
 
     async def _wait_serving(self) -> None:
-        failure, serving = self._tasks.failure, asyncio.ensure_future(self._serving.wait())
+        failure = self._tasks.failure
+        serving = asyncio.ensure_future(self._serving.wait())
         try:
             await asyncio.wait((serving, failure), return_when=asyncio.FIRST_COMPLETED)
             if failure.done():

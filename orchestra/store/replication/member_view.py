@@ -110,7 +110,8 @@ class MemberView:
 
     def lagging(self) -> Mapping[int, Condition]:
         """The active followers that have a slow disk or are far behind; empty unless this member leads."""
-        last, slow = self.core.last_index, self._driver.leadership.slow_disks
+        last = self.core.last_index
+        slow = self._driver.leadership.slow_disks
         return {
             each.node: slow_disk(slow[each.node]) if each.node in slow else catching_up(last - each.match)
             for each in self.core.progress()

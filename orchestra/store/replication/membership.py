@@ -187,7 +187,8 @@ def plan_add(
     _check_addresses(members, member)
     if member.name and any(other.name == member.name for other in members):
         raise MemberExists(f"a member named {member.name!r} exists already: remove it first")
-    voters, learners = configuration.voters, configuration.learners
+    voters = configuration.voters
+    learners = configuration.learners
     if learner:
         if len(learners) >= LEARNERS_MAX:
             raise TooManyLearners(
@@ -295,7 +296,8 @@ def _check_addresses(members: Membership, member: MemberInfo) -> None:
 
 
 def _check_health(voters: frozenset[int], active: Collection[int], remedy: str) -> None:
-    running, needed = len(voters.intersection(active)), len(voters) // 2 + 1
+    running = len(voters.intersection(active))
+    needed = len(voters) // 2 + 1
     if running < needed:
         raise UnhealthyCluster(
             f"only {running} of {len(voters)} voting members would be running afterwards, and {needed} are "

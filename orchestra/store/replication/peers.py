@@ -137,7 +137,8 @@ class PeerLinks:
 
     def _link(self) -> None:
         """Opens, moves and closes links to match the peers."""
-        identity, hooks = self._identity, self._hooks
+        identity = self._identity
+        hooks = self._hooks
         if identity is None or hooks is None:
             return
         _, lost, restored = hooks

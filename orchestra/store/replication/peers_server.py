@@ -66,7 +66,8 @@ class PeersServer:
 
     def serve(self, identity: Identity, listener: Listener) -> None:
         """Accepts streams from now on."""
-        self._identity, self._listener = identity, listener
+        self._identity = identity
+        self._listener = listener
 
     async def stop(self) -> None:
         """Closes all streams. Safe to call twice."""
@@ -76,7 +77,8 @@ class PeersServer:
     async def Talk(self, requests: AsyncIterator[pb.PeerMessages], context: Context) -> pb.TalkEnd:
         own, listener, frm, addresses = self._admitted(context)
         task = cast("asyncio.Task[Any]", asyncio.current_task())
-        before, self._streams[frm] = self._streams.get(frm), task
+        before = self._streams.get(frm)
+        self._streams[frm] = task
         if before is not None:
             end_call(before)
         await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (LIFE_KEY, own.life)))
@@ -98,7 +100,8 @@ class PeersServer:
 
     def _admitted(self, context: Context) -> tuple[Identity, Listener, int, list[str]]:
         """Returns this member's identity and listener, and the calling peer's id and addresses."""
-        own, listener = self._identity, self._listener
+        own = self._identity
+        listener = self._listener
         if own is None or listener is None:
             raise Unavailable("this master is starting or stopping: call again", retry_after_ms=100)
         metadata = {str(key): str(value) for key, value in context.invocation_metadata()}

@@ -182,7 +182,8 @@ class Proposals:
                 size += len(proposal.entry)
                 if len(batch) == BATCH_COMMANDS or size >= BATCH_BYTES:
                     yield batch
-                    batch, size = [], 0
+                    batch = []
+                    size = 0
         if batch:
             yield batch
 
@@ -215,7 +216,8 @@ class Proposals:
         lost = [proposal for proposal in self._waiting.values() if 0 < proposal.term < term]
         again: list[Proposal] = []
         for proposal in lost:
-            proposal.term, proposal.sent_at = 0, 0.0
+            proposal.term = 0
+            proposal.sent_at = 0.0
             if proposal.once:
                 self._forget(proposal)
                 proposal.failed(NotProposed("the leader has changed"))

@@ -134,7 +134,8 @@ class Reconfiguration:
 
     async def _wait_applied(self, term: int, index: int) -> None:
         """Waits until the entry is applied, and the configuration is no longer joint."""
-        core, driver = self._core, self._driver
+        core = self._core
+        driver = self._driver
         while True:
             mark, _ = driver.state()
             if (

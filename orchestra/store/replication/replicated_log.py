@@ -35,7 +35,8 @@ class ReplicatedLog:
         send: Callable[[Sequence[PeerMessage]], None],
     ) -> None:
         """Creates the queues of requests. `answer` and `renew` are passed on to the LeaderClient."""
-        timeout, resend = settings.propose_timeout_ms / 1000, settings.resend_ms / 1000
+        timeout = settings.propose_timeout_ms / 1000
+        resend = settings.resend_ms / 1000
         ask_again = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
         self.proposals = Proposals(core.node, rng.randrange(1 << LIFE_BITS), timeout, resend)
         self.reads = Reads(rng.randrange(1 << 48), timeout, ask_again, applied_index)
@@ -89,7 +90,8 @@ class ReplicatedLog:
         True for the only member, once it has applied the entries that it started with. With a learner it is
         not certain: that one may apply and answer a write first.
         """
-        core, applied = self._core, self.reads.applied_index
+        core = self._core
+        applied = self.reads.applied_index
         configuration = core.configuration
         if configuration is self._current_in:
             return True

@@ -19,7 +19,9 @@ def restored_core(directory: DataDirectory, settings: MemberSettings, rng: rando
     If this member was the only voter in the whole log, every entry in it is committed.
     """
     own = int(directory.identity.member_id, 16)
-    hard_state, mark, entries = directory.hard_state, directory.mark, directory.entries
+    hard_state = directory.hard_state
+    mark = directory.mark
+    entries = directory.entries
     configurations: list[Configuration] = [mark.configuration]
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION

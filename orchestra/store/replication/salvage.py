@@ -97,7 +97,8 @@ def _identity(disk: Disk, path: Path) -> Identity:
 
 def _applied(mark: SnapshotMark, machine: Machine, entries: Sequence[Entry]) -> tuple[SnapshotMark, Machine]:
     """Applies all entries; returns the machine and its mark. Raises: WrongIdentity."""
-    term, configuration = mark.term, mark.configuration
+    term = mark.term
+    configuration = mark.configuration
     for entry in entries:
         term = entry.term
         if entry.kind is EntryKind.CONFIGURATION:

@@ -61,7 +61,8 @@ class SnapshotTaker:
 
     def consider(self, applied: int) -> None:
         """Called when entries have been applied: starts a snapshot if one is due."""
-        settings, size = self._settings, self._directory.snapshot_bytes
+        settings = self._settings
+        size = self._directory.snapshot_bytes
         # A start holds the log in memory beside the state, so a large state's log grows only to its size.
         bytes_max = max(settings.snapshot_log_bytes, min(2 * size, _LARGE_BYTES), size)
         entries_max = max(settings.snapshot_log_entries, size // _BYTES_PER_ENTRY)

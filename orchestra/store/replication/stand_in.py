@@ -53,7 +53,8 @@ class StandIn:
     def _run(self) -> None:
         wait = LATE_SECONDS
         while not self._closed.wait(wait):
-            now, (at, term) = time.monotonic(), self._pulse
+            now = time.monotonic()
+            (at, term) = self._pulse
             if now - self._used_at > _UNUSED_SECONDS:
                 self._disconnect()
             wait = at + LATE_SECONDS - now

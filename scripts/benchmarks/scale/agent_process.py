@@ -90,9 +90,11 @@ async def _main(masters: str, numbers: range, file: Path) -> None:
     if file.exists():
         with file.open("rb") as saved:
             kept = [pickle.load(saved) for _ in numbers]
-    agents, handshakes = [], asyncio.Semaphore(_HANDSHAKES_AT_ONCE)
+    agents = []
+    handshakes = asyncio.Semaphore(_HANDSHAKES_AT_ONCE)
     for number, (tls, pods) in zip(numbers, kept, strict=True):
-        name, address = f"sim-{number}", address_of(number)
+        name = f"sim-{number}"
+        address = address_of(number)
         agents.append(SimulatedAgent(name, address, masters, pods=pods, handshakes=handshakes))
         agents[-1].tls = tls
     leases = _Leases(agents)
@@ -106,6 +108,7 @@ if __name__ == "__main__":
     os.nice(5)
     # A real agent's heap is a thousandth of this one, so its collections cost next to nothing.
     gc.set_threshold(50_000, 20, 100)
-    first, count = int(sys.argv[2]), int(sys.argv[3])
+    first = int(sys.argv[2])
+    count = int(sys.argv[3])
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_main(sys.argv[1], range(first, first + count), Path(sys.argv[4])))

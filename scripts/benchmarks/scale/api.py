@@ -32,7 +32,8 @@ class Api:
     """Sends requests to the servers in turn."""
 
     def __init__(self, session: aiohttp.ClientSession, addresses: Sequence[str], scheme: str) -> None:
-        self._session, self._scheme = session, scheme
+        self._session = session
+        self._scheme = scheme
         self._addresses = itertools.cycle(addresses)
         # The requests that `insist` has had to repeat.
         self.repeated = 0

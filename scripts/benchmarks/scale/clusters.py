@@ -45,7 +45,8 @@ class OwnCluster(Cluster):
     async def keep(self, target: Path) -> None:
         """Copies the cluster's folder once its files rest, while it runs. Raises: Stalled."""
         await self.agents.save()
-        source, partial = self.masters.data_dir, target.with_suffix(".partial")
+        source = self.masters.data_dir
+        partial = target.with_suffix(".partial")
 
         async def copied() -> int:
             before = _versions(source)

@@ -27,7 +27,8 @@ class _Steady:
     """Repeats a step, and finds the longest time between two that have succeeded."""
 
     def __init__(self, step: Callable[[int], Awaitable[object]], pause_seconds: float) -> None:
-        self._step, self._pause_seconds = step, pause_seconds
+        self._step = step
+        self._pause_seconds = pause_seconds
         self.done = self.failed = 0
         self._longest = 0.0
         # By the monotonic clock.
@@ -42,7 +43,8 @@ class _Steady:
                 self.failed += 1
             else:
                 if self.longest_gap() > self._longest:
-                    self._longest, self.longest_began = self.longest_gap(), self._last
+                    self._longest = self.longest_gap()
+                    self.longest_began = self._last
                 self._last = time.monotonic()
                 self.done += 1
             await asyncio.sleep(self._pause_seconds)
@@ -112,10 +114,13 @@ async def change_leader(
 
     It reports the figures that it has even if the cluster does not recover. Raises: Stalled.
     """
-    masters, agents = cluster.masters, cluster.agents
+    masters = cluster.masters
+    agents = cluster.agents
     async with Client(masters.server, credentials=cluster.credentials) as client:
-        leader, term = await masters.leader(), await _term(cluster)
-        readiness, before = await _readiness(cluster.api), await agents.counts()
+        leader = await masters.leader()
+        term = await _term(cluster)
+        readiness = await _readiness(cluster.api)
+        before = await agents.counts()
         async with _steady_load(cluster, client) as (writes, controller):
             say(f"{leader.name} leads, and {'is killed' if kill else 'hands over'}")
             began_ns = time.monotonic_ns()
@@ -173,8 +178,10 @@ async def cut_power(cluster: OwnCluster, pods: int, report: Report) -> None:
 
     async with ready_pods(cluster.api) as ready:
         await ready.reach(pods)
-        term, readiness = await _term(cluster), await _readiness(cluster.api)
-        began, lost = time.monotonic(), agents.cut_power()
+        term = await _term(cluster)
+        readiness = await _readiness(cluster.api)
+        began = time.monotonic()
+        lost = agents.cut_power()
         before = await agents.counts()
         say(f"{lost} nodes with {pods - before.running} pods have lost their power")
         try:

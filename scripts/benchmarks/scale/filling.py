@@ -30,7 +30,8 @@ class ReadyPods:
     async def follow(self, api: Api) -> None:
         """Keeps the number current, until it is cancelled."""
         async for each in api.deployments():
-            uid, ready = each.metadata.uid, each.status.readyReplicas
+            uid = each.metadata.uid
+            ready = each.status.readyReplicas
             self.total += ready - self._by_deployment.get(uid, 0)
             self._by_deployment[uid] = ready
 
@@ -119,7 +120,8 @@ async def make_namespaces(api: Api, applications: Sequence[Application]) -> None
 
 async def fill(api: Api, applications: Sequence[Application], ready: ReadyPods) -> None:
     """Creates the applications, and returns when all their pods are ready. Raises: Stalled, CallFailed."""
-    waiting, ordered = iter(applications), 0
+    waiting = iter(applications)
+    ordered = 0
 
     async def create() -> None:
         nonlocal ordered

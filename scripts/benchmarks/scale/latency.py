@@ -30,7 +30,9 @@ class Latencies:
     """The times of each kind of call. One that has failed counts with the time until then."""
 
     def __init__(self, api: Api, applications: Sequence[workload.Application], nodes: int) -> None:
-        self._api, self._applications, self._nodes = api, applications, nodes
+        self._api = api
+        self._applications = applications
+        self._nodes = nodes
         self._random = random.Random(0)
         self._taken: defaultdict[str, list[float]] = defaultdict(list)
         self._failed: Counter[str] = Counter()
@@ -50,7 +52,8 @@ class Latencies:
 
     async def _pod(self, _: int) -> None:
         """Creates, reads, changes and deletes a pod."""
-        pods, name = f"/api/v1/namespaces/{PROBES}/pods", f"probe-{time.time_ns()}"
+        pods = f"/api/v1/namespaces/{PROBES}/pods"
+        name = f"probe-{time.time_ns()}"
         pod = workload.pod({"app": "probe"})
         pod["metadata"]["name"] = name
         if await self._time("create", "POST", pods, pod):
@@ -59,7 +62,8 @@ class Latencies:
             await self._time("delete", "DELETE", f"{pods}/{name}?gracePeriodSeconds=0")
 
     async def _list(self, number: int) -> None:
-        chosen, node = self._random.choice(self._applications), self._random.randrange(self._nodes)
+        chosen = self._random.choice(self._applications)
+        node = self._random.randrange(self._nodes)
         pods = f"/api/v1/namespaces/{chosen.namespace}/pods"
         lists = {
             "list_namespace": pods,

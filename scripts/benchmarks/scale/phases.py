@@ -16,7 +16,8 @@ from scripts.benchmarks.scale.progress import count_up, say
 from scripts.benchmarks.scale.usage import NODES, Reading
 
 # Five kinds of lists take turns. They are rare during the filling, from which they take processor time.
-_FILL_LISTS_PER_S, _FULL_LISTS_PER_S = 0.5, 4.0
+_FILL_LISTS_PER_S = 0.5
+_FULL_LISTS_PER_S = 4.0
 
 
 @dataclass(slots=True)
@@ -51,10 +52,14 @@ class Phases:
     """Measures one cluster. side: "orchestra" or "kubernetes". seconds: see Settings."""
 
     def __init__(self, cluster: Cluster, side: str, nodes: int, seconds: float, results: Results) -> None:
-        self._cluster, self._nodes, self._seconds, self._results = cluster, nodes, seconds, results
+        self._cluster = cluster
+        self._nodes = nodes
+        self._seconds = seconds
+        self._results = results
         self._applications = workload.applications(nodes)
         self._pods = nodes * workload.PODS_PER_NODE
-        self._side, self._phase = side, "start"
+        self._side = side
+        self._phase = "start"
         # What the processes have used in each phase that has succeeded.
         self.used: dict[str, Reading] = {}
 

@@ -32,12 +32,14 @@ async def count_up(
     stall_s: float = STALL_SECONDS,
 ) -> None:
     """Waits until a count has reached `wanted`. costly: counting loads the servers. Raises: Stalled."""
-    best, advanced = -1, time.monotonic()
+    best = -1
+    advanced = time.monotonic()
     said = advanced
     while (found := await count()) < wanted:
         now = time.monotonic()
         if found > best:
-            best, advanced = found, now
+            best = found
+            advanced = now
         elif now - advanced > stall_s:
             raise Stalled(f"{found} of {wanted} {what}, and no more than {best} for {stall_s:g} s")
         if now - said > _SAY_SECONDS:

@@ -29,9 +29,11 @@ async def of_orchestra(nodes: int, flags: tuple[str, ...] = (), *, insecure: boo
 
 async def pods_per_s() -> list[Figure]:
     """From the first Deployment's creation until the status of all says that their pods are ready."""
-    settings, results = settings_of(os.environ, Settings(nodes=(_NODES,))), Results()
+    settings = settings_of(os.environ, Settings(nodes=(_NODES,)))
+    results = Results()
     for nodes in settings.nodes:
-        ours, theirs = await of_orchestra(nodes, settings.flags), None
+        ours = await of_orchestra(nodes, settings.flags)
+        theirs = None
         if nodes <= settings.kubernetes:
             with results.noting_failure(f"Kubernetes with {nodes} nodes"):
                 async with kubernetes(nodes) as cluster:
@@ -42,7 +44,8 @@ async def pods_per_s() -> list[Figure]:
             ("nodes_cpu_per_pod_us", "µs", "nodes_cpu_us"),
             ("control_plane_mb", "MB", "mb"),
         ):
-            value, beside = getattr(ours, field), getattr(theirs, field, None)
+            value = getattr(ours, field)
+            beside = getattr(theirs, field, None)
             notes: dict[str, float | int | str] = {"nodes": nodes, "pods": nodes * PODS_PER_NODE}
             if beside:
                 notes["ratio"] = round(value / beside, 2)

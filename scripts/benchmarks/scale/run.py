@@ -27,7 +27,8 @@ async def scale() -> list[Figure]:
 
 async def measure(settings: Settings) -> list[Figure]:
     """Runs all sizes, whatever fails. Raises: Incomplete."""
-    results, measured = Results(), _measured_before(settings)
+    results = Results()
+    measured = _measured_before(settings)
     for nodes in settings.nodes:
         with results.noting_failure(f"Orchestra with {nodes} nodes"):
             await _orchestra(settings, nodes, results, measured.setdefault(nodes, {}))
@@ -77,7 +78,8 @@ def _home(settings: Settings, nodes: int) -> Iterator[Path]:
 async def _orchestra(settings: Settings, nodes: int, results: Results, measured: dict[str, float]) -> None:
     with _home(settings, nodes) as home:
         # A run works on a copy, because its faults change the cluster.
-        kept, folder = home / "filled", home / "last-run"
+        kept = home / "filled"
+        folder = home / "last-run"
         shutil.rmtree(folder, ignore_errors=True)
         if is_kept := kept.exists():
             say(f"starting from the cluster in {kept}; remove that folder to fill a new one")

@@ -84,10 +84,12 @@ class Reading:
 
     def since(self, before: "Reading") -> "Reading":
         """The rise of the counters, with the newer memory. A group that was restarted counts from then."""
-        used, turns = dict(self.used), dict(self.turns)
+        used = dict(self.used)
+        turns = dict(self.turns)
         for name in (name for name in used if self.pids[name] == before.pids.get(name)):
             used[name] = used[name]._replace(cpu_s=max(0, used[name].cpu_s - before.used[name].cpu_s))
-            if (new := turns.get(name)) and (old := before.turns.get(name)):
+            new = turns.get(name)
+            if new and (old := before.turns.get(name)):
                 turns[name] = {clock: new[clock].since(old[clock]) for clock in new}
         return Reading(self.seconds - before.seconds, used, turns, self.pids, self.terms)
 
@@ -109,7 +111,10 @@ class Meter:
 
     async def read(self) -> Reading:
         """The counters now. A master that does not answer has no turns."""
-        now, pids, turns, terms = time.monotonic(), self.groups(), {}, {}
+        now = time.monotonic()
+        pids = self.groups()
+        turns = {}
+        terms = {}
         used = {name: _used(roots) for name, roots in pids.items()}
         for name in self.masters.keys() & pids.keys():
             try:

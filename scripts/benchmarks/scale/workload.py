@@ -13,7 +13,9 @@ Manifest = dict[str, Any]
 PODS_PER_NODE = 30
 _NODES_PER_NAMESPACE = 100
 # Large Deployments have up to a tenth of the pods, and with the medium ones up to half. The rest are in small ones.
-_LARGE, _MEDIUM, _SMALL = 3000, 250, (30, 5, 30, 30, 25, 30, 30, 30)
+_LARGE = 3000
+_MEDIUM = 250
+_SMALL = (30, 5, 30, 30, 25, 30, 30, 30)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,8 @@ def sizes(pods: int) -> list[int]:
     """Divides pods among Deployments."""
     found = [_LARGE] * (pods // 10 // _LARGE)
     found += [_MEDIUM] * ((pods // 2 - sum(found)) // _MEDIUM)
-    left, small = pods - sum(found), itertools.cycle(_SMALL)
+    left = pods - sum(found)
+    small = itertools.cycle(_SMALL)
     while left:
         found.append(min(next(small), left))
         left -= found[-1]

@@ -28,7 +28,8 @@ ERRORS: Final = {
 }
 GRPC_ERRORS: Final = (502, 503, 504)
 # The folder of the agent's sockets for requests that it holds, and the frontend to which it hands them back.
-HELD, RELEASED = "held", "released"
+HELD = "held"
+RELEASED = "released"
 # A released request has the time-out of the backend that it has passed before. The description keeps the two
 # backends apart.
 _RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
@@ -59,7 +60,8 @@ def forwarding(rule: routes.Rule, backend: routes.Backend) -> Backend:
     """The backend for one of a rule's references. Raises: Unservable."""
     if not backend.service:
         return invalid(rule)
-    inner, outer = backend.filters, rule.filters
+    inner = backend.filters
+    outer = rule.filters
     lines = _header_changes("http-request", outer.request_headers, inner.request_headers)
     lines += _header_changes("http-after-response", outer.response_headers, inner.response_headers)
     if host := inner.host or outer.host:
@@ -96,7 +98,8 @@ def unservable(rule: routes.Rule) -> Backend:
 def redirecting(rule: routes.Rule, front: routes.Front) -> Backend:
     """The backend of a redirect. Raises: Unservable."""
     redirect = rule.redirect
-    scheme, status = redirect.scheme or ("https" if front.tls else "http"), redirect.status or 302
+    scheme = redirect.scheme or ("https" if front.tls else "http")
+    status = redirect.status or 302
     if scheme not in _USUAL_PORTS or status not in (301, 302, 303, 307, 308):
         raise Unservable(f"a redirect cannot have the scheme {shown(scheme)} and the status {status}")
     port = redirect.port or (_USUAL_PORTS[scheme] if redirect.scheme else front.port)
@@ -125,11 +128,9 @@ def answering(rule: routes.Rule) -> tuple[Backend, str]:
     if not 200 <= status <= 599:
         raise Unservable(f"an answer cannot have the status {status}")
     lines = _header_changes("http-after-response", rule.filters.response_headers)
-    text, returning, suffix = (
-        bounded(rule.answer.text, "the answer"),
-        f"http-request return status {status}",
-        "",
-    )
+    text = bounded(rule.answer.text, "the answer")
+    returning = f"http-request return status {status}"
+    suffix = ""
     if text and text.isprintable():
         returning += " content-type text/plain lf-string %[var(txn.to),field(2,:),b64dec]"
         suffix = ":" + base64.b64encode(text.encode()).decode()
@@ -156,7 +157,8 @@ def _grpc_errors(rule: routes.Rule) -> list[str]:
 
 
 def _header_changes(side: str, *all_changes: routes.HeaderChanges) -> list[str]:
-    lines, added = [], 0
+    lines = []
+    added = 0
     for changes in all_changes:
         for verb, headers in (("set", changes.set), ("add", changes.add)):
             for header in headers:

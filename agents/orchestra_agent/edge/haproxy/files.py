@@ -35,7 +35,8 @@ OLD_WORKERS_MAX: Final = 16
 # A backend that leads back to a proxy would use up all connections. So a request that comes from a proxy gets
 # one more of these headers at each passage. An old worker adds none, because for a moment after a reload it
 # may accept the requests that it passes on.
-_HOP, _HOPS_MAX = "x-orchestra-hop", 10
+_HOP = "x-orchestra-hop"
+_HOPS_MAX = 10
 _NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
 _LOG_FORMAT: Final = (
     "%tr %ci %ST %ts %{+Q}[var(txn.host)] %{+Q}[var(txn.path)] endpoint=%si:%sp retries=%rc ms=%Ta"
@@ -135,7 +136,8 @@ def _configuration(state: State, version: Version) -> Iterator[str]:
 def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> Iterator[str]:
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
-    definitions, moved = steps.pop(DEFINITIONS, []), frontend.moved
+    definitions = steps.pop(DEFINITIONS, [])
+    moved = frontend.moved
     lookups = {level: _lookup(front, level) for level in steps}
     yield f"frontend {front}\n"
     yield section(

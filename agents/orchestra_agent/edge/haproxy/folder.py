@@ -65,15 +65,19 @@ class Folder:
         except (OSError, ValueError, TypeError, KeyError, AttributeError) as error:
             log.warning("the proxy's files are damaged, and will be written again", why=error)
             return None
-        self._files, self._pems = expected, state.pems
+        self._files = expected
+        self._pems = state.pems
         return stamp, state, pems
 
     def write(self, stamp: str, state: State, pems: Mapping[str, Pem]) -> None:
         """Makes a state the current one, atomically and durably. Raises: OSError."""
-        new, contents = self._path / (_PREFIX + stamp), files(state, stamp, self._version)
-        earlier_files, earlier_pems = self._files, self._pems
+        new = self._path / (_PREFIX + stamp)
+        contents = files(state, stamp, self._version)
+        earlier_files = self._files
+        earlier_pems = self._pems
         # After a failure nothing is known.
-        self._files, self._pems = {}, {}
+        self._files = {}
+        self._pems = {}
         shutil.rmtree(new, ignore_errors=True)
         new.mkdir(mode=0o750)
         try:
@@ -98,7 +102,8 @@ class Folder:
             shutil.rmtree(new, ignore_errors=True)
             raise
         sync_directory(self._path)
-        self._files, self._pems = contents, state.pems
+        self._files = contents
+        self._pems = state.pems
         # A HAProxy that is starting may still read the previous state.
         for name in os.listdir(self._path):
             if name.startswith(_PREFIX) and name not in (new.name, previous):

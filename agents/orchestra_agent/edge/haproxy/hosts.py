@@ -76,7 +76,8 @@ def level_mark(front: str, level: int) -> str:
 
 def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str]) -> HostPlan:
     """Compiles a host. `rejected` has the snippets that HAProxy does not take, with its reasons."""
-    plan, rules = HostPlan(), []
+    plan = HostPlan()
+    rules = []
     if not NAME.fullmatch(host.name):
         plan.refused = {rule.source: f"{shown(host.name)} is no host name" for rule in host.rules}
         return plan
@@ -92,11 +93,13 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
     if host.ends_search:
         rules.append(_Rule("/", False, {}, backends.NOT_FOUND.key))
 
-    place, level = front_id(front.name), _level(host)
+    place = front_id(front.name)
+    level = _level(host)
     start = host.name.removeprefix("*.") + level_mark(place, level)
     direct, chained = _decide(rules)
     chain = f"/c{level}.{digest([list(rule.acls) for rule in chained])}"
-    own_chain, lines = f"{chain}:{digest(start)}", []
+    own_chain = f"{chain}:{digest(start)}"
+    lines = []
     if any(rule.is_pattern for rule in chained):
         lines.append(
             backends.refusing(414, "the path is too long for this host's patterns")
@@ -187,13 +190,15 @@ def _outline(given: routes.Rule, compiled: _Rule) -> RuleOutline:
 
 def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str], plan: HostPlan) -> _Rule:
     """Adds a rule's backends to the plan. Raises: Unservable, before it adds anything."""
-    others, is_pattern = other_tests(rule), rule.path.type == routes.Match.PATTERN
+    others = other_tests(rule)
+    is_pattern = rule.path.type == routes.Match.PATTERN
     acls = dict(map(_acl, path_tests(rule.path) + others))
     key = "/"
     if not is_pattern:
         key = compared_form(rule.path) + ("?" if rule.path.type == routes.Match.EXACT else "/")
 
-    text, weights = "", dict[Backend, int]()
+    text = ""
+    weights = dict[Backend, int]()
     if rule.HasField("redirect"):
         weights[backends.redirecting(rule, front)] = 1
     elif rule.HasField("answer"):
@@ -220,7 +225,10 @@ def _target(weights: Mapping[Backend, int], entries: dict[str, str]) -> str:
     shares = [(backend.key, weight) for backend, weight in weights.items()]
     if len(shares) == 1:
         return shares[0][0]
-    target, total, passed, low = f"/w{digest(shares)}", sum(weights.values()), 0, SHARES
+    target = f"/w{digest(shares)}"
+    total = sum(weights.values())
+    passed = 0
+    low = SHARES
     for count, (key, weight) in enumerate(shares, 1):
         passed += weight
         # Each backend gets one number at least.

@@ -131,7 +131,8 @@ class Planner:
 
     def _add_pools(self, wanted: Wanted, backends: Mapping[str, Backend], plan: Plan) -> None:
         earlier, self._pools = self._pools, {}
-        backends, holders = dict(backends), {}
+        backends = dict(backends)
+        holders = {}
         for key, backend in list(backends.items()) if wanted.waking else ():
             if backend.service is not None and backend.service in wanted.waking:
                 second = released(backend.service, backend.protocol)
@@ -140,7 +141,8 @@ class Planner:
                 plan.entries[RELEASED_MARK + holder] = holder
         for key, backend in backends.items():
             endpoints = wanted.endpoints.get(backend.service, frozenset()) if backend.service else None
-            known, given = earlier.get(key), (endpoints, wanted.sources, holders.get(key, ""))
+            known = earlier.get(key)
+            given = (endpoints, wanted.sources, holders.get(key, ""))
             if known is None or known[0] != given:
                 known = given, _pool(backend, *given)
             self._pools[key] = known
@@ -162,7 +164,9 @@ class Planner:
         for key, (host, _, _) in self._hosts.items():
             hosts[key[0]].append(host)
         for name, listener in wanted.listeners.items():
-            front, place, default = listener.front, front_id(name), ""
+            front = listener.front
+            place = front_id(name)
+            default = ""
             if front.tls:
                 chosen = certificates.choose(front, hosts[name], usable)
                 plan.crt_lists[place] = certificates.list_lines(chosen)
@@ -183,7 +187,8 @@ def _pool(
     """`holder` names the agent's socket that takes the requests while there is no endpoint, or is empty."""
     if endpoints is None:
         return Pool(backend.rules, None)
-    rules, servers = backend.rules, {}
+    rules = backend.rules
+    servers = {}
     for address, port in sorted(endpoints):
         try:
             ip = ipaddress.ip_address(address)
@@ -192,7 +197,8 @@ def _pool(
                 continue
             # A server without an address connects to the request's destination.
             rules += _resolving(address, port)
-            ip, port = ipaddress.ip_address(0), 0
+            ip = ipaddress.ip_address(0)
+            port = 0
         arguments = host_port(str(ip).partition("%")[0], port).removesuffix(":0")
         arguments += _PROTOCOLS.get(backend.protocol, "")
         for source in sources:

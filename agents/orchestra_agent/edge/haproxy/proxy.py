@@ -104,7 +104,8 @@ class HAProxy:
         reloads, busy = await self._sockets.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
-            before, more = requests.get(port, (0, 0)), counted.get(name, (0, 0))
+            before = requests.get(port, (0, 0))
+            more = counted.get(name, (0, 0))
             requests[port] = before[0] + more[0], before[1] + more[1]
         return Counters(reloads, requests, frozenset(busy))
 
@@ -153,7 +154,9 @@ class HAProxy:
 
     async def _replace(self, plan: Plan) -> None:
         """Writes a fresh state and reloads. After a failure the files are those of what still runs."""
-        stamp, state, pems = self._stamp, self._state, self._pems
+        stamp = self._stamp
+        state = self._state
+        pems = self._pems
         await self._write(_new_stamp(), fresh(plan), plan.pems)
         try:
             await self._catch_up()
@@ -164,7 +167,9 @@ class HAProxy:
 
     async def _write(self, stamp: str, state: State, pems: dict[str, Pem]) -> None:
         await asyncio.to_thread(self._folder.write, stamp, state, pems)
-        self._stamp, self._state, self._pems = stamp, state, pems
+        self._stamp = stamp
+        self._state = state
+        self._pems = pems
 
     async def _catch_up(self) -> bool:
         """Reloads a HAProxy that differs from the folder. Returns whether one runs. Raises: ProxyError."""

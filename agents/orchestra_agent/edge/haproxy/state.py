@@ -115,7 +115,8 @@ def advance(state: State, plan: Plan) -> tuple[State, Change] | None:
     """Returns the next state with the way there, or None if the plan needs a reload."""
     if plan.frontends != state.frontends or not plan.steps <= state.steps:
         return None
-    change, slots = Change(), dict(state.slots)
+    change = Change()
+    slots = dict(state.slots)
     spares = {rules: list(names) for rules, names in state.spares.items()}
     _change_certificates(state, plan, change)
     routed: set[str] | None = None

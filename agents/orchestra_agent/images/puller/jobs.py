@@ -65,7 +65,8 @@ class Jobs:
     async def serve(self) -> None:
         """Reads and carries out orders until standard input ends."""
         self._layout.discard(entries(self._layout.staging))
-        loop, orders = asyncio.get_running_loop(), asyncio.StreamReader(LINE_BYTES_MAX)
+        loop = asyncio.get_running_loop()
+        orders = asyncio.StreamReader(LINE_BYTES_MAX)
         # Threads that wait for a download must leave some for the name look-ups of that download.
         loop.set_default_executor(ThreadPoolExecutor(LAYERS_AT_ONCE + 8))
         await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
@@ -148,7 +149,8 @@ class Jobs:
         total = sum(layer.blob.size for layer in missing)
         tasks = [asyncio.create_task(self._layers.ensure(each, registry, source, peers)) for each in missing]
         try:
-            pending, reported = set(tasks), -1
+            pending = set(tasks)
+            reported = -1
             while pending:
                 done, pending = await asyncio.wait(
                     pending, timeout=_PROGRESS_S, return_when="FIRST_EXCEPTION"
@@ -167,7 +169,8 @@ class Jobs:
 
     def _describe(self, plan: Plan, top: Path) -> None:
         stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
-        layers, record = [layer.files for layer in stack], self._layout.records / plan.key
+        layers = [layer.files for layer in stack]
+        record = self._layout.records / plan.key
         if len(layers) > MOUNTED_LAYERS_MAX:
             lowest = len(layers) - MOUNTED_LAYERS_MAX + 1
             stacks.flatten(list(map(str, layers[:lowest])), top.with_name(_LOWEST), self._room.check)

@@ -43,7 +43,9 @@ class _Download:
     """A file that the event loop appends to, and that a thread reads."""
 
     def __init__(self, path: Path, size: int, room: Room) -> None:
-        self._path, self._size, self._room = path, size, room
+        self._path = path
+        self._size = size
+        self._room = room
         self._changed = threading.Event()
         self._is_abandoned = False
 
@@ -83,7 +85,8 @@ class Layers:
     """Fetches the layers for all pulls, and limits how many are fetched at once."""
 
     def __init__(self, layout: Layout, room: Room) -> None:
-        self._layout, self._room = layout, room
+        self._layout = layout
+        self._room = room
         self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._slots = asyncio.Semaphore(LAYERS_AT_ONCE)
         self._slots_of: dict[str, asyncio.Semaphore] = defaultdict(
@@ -135,7 +138,8 @@ class Layers:
 
     async def _fetch(self, layer: Layer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
         path.touch()
-        staged, file = self._layout.stage(), _Download(path, layer.blob.size, self._room)
+        staged = self._layout.stage()
+        file = _Download(path, layer.blob.size, self._room)
         fetching = asyncio.create_task(file.append(chunks))
         unpacking = asyncio.create_task(in_thread(file.unpack, layer, staged))
 

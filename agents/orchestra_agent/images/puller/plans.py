@@ -112,7 +112,8 @@ def plan_of(image_id: str, manifest: Manifest, config: bytes, platform: Platform
     # others.
     if member(document, "os", str).lower() not in ("", platform.os):
         raise FormatError(f"the image is built for {document['os']!r:.50}, and not for {platform.os}")
-    rootfs, blobs = _folded(member(document, "rootfs", dict)), _layers_of(manifest)
+    rootfs = _folded(member(document, "rootfs", dict))
+    blobs = _layers_of(manifest)
     diff_ids = [check_digest(each) for each in member(rootfs, "diff_ids", list)]
     if len(diff_ids) != len(blobs):
         others = {each.media_type for each in manifest.layers} - {each.media_type for each in blobs}

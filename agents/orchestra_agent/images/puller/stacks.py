@@ -87,7 +87,8 @@ def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
 def _look_up(above: _Found, name: str) -> _Found | None:
     if not above.is_directory:
         return None
-    root, path = f"{above.layer.files}/", os.path.join(above.path, name)
+    root = f"{above.layer.files}/"
+    path = os.path.join(above.path, name)
     try:
         if stat.S_ISLNK(mode := os.lstat(root + path).st_mode):
             path = os.fsdecode(follow(os.fsencode(root), os.fsencode(path), (), lambda: None))

@@ -60,7 +60,8 @@ class TarReader:
     """
 
     def __init__(self, pieces: Iterator[bytes], count: Callable[[], None]) -> None:
-        self._pieces, self._count = pieces, count
+        self._pieces = pieces
+        self._count = count
         self._piece = memoryview(b"")
         # How many bytes of the current entry's contents are still unread.
         self._left = 0
@@ -149,7 +150,8 @@ class TarReader:
         listed = records.get(_SPARSE + b"map", b"")
         size = int(records.get(_SPARSE + b"size") or records.get(_SPARSE + b"realsize") or entry.size)
         if entry.kind == _SPARSE_FILE:
-            numbers, size = self._read_old_map(block), _number(block[483:495])
+            numbers = self._read_old_map(block)
+            size = _number(block[483:495])
         elif version == (b"1", b"0"):
             numbers = self._read_map()
         elif version in ((b"0", b"0"), (b"0", b"1")) or (listed and not any(version)):
@@ -158,7 +160,8 @@ class TarReader:
             numbers = list(map(int, listed.split(b","))) if listed else []
         else:
             return entry
-        fragments, end = list(zip(numbers[::2], numbers[1::2], strict=True)), 0
+        fragments = list(zip(numbers[::2], numbers[1::2], strict=True))
+        end = 0
         for at, length in fragments:
             if at < end or length < 0:
                 raise ValueError
@@ -171,7 +174,8 @@ class TarReader:
     def _read_old_map(self, block: bytes) -> list[int]:
         """Reads the offsets and lengths of GNU's own format: four pairs in the header, and more behind it."""
         numbers: list[int] = []
-        pairs, goes_on = block[386:482], block[482]
+        pairs = block[386:482]
+        goes_on = block[482]
         while True:
             for at in range(0, len(pairs), 24):
                 if not pairs[at]:
@@ -180,7 +184,8 @@ class TarReader:
             if not goes_on:
                 return numbers
             block = self._read_extension(_BLOCK)
-            pairs, goes_on = block[:504], block[504]
+            pairs = block[:504]
+            goes_on = block[504]
 
     def _read_map(self) -> list[int]:
         """Reads the lines in front of a file's contents: the number of fragments, and two for each."""

@@ -256,7 +256,8 @@ def _id(number: int) -> int:
 
 def _times(entry: Entry) -> tuple[int, int]:
     """Returns the times of access and of modification. One that the kernel cannot hold becomes 1970."""
-    accessed, modified = max(entry.atime_ns, entry.mtime_ns), entry.mtime_ns
+    accessed = max(entry.atime_ns, entry.mtime_ns)
+    modified = entry.mtime_ns
     return accessed if 0 <= accessed < 1 << 63 else 0, modified if 0 <= modified < 1 << 63 else 0
 
 
@@ -266,7 +267,8 @@ def _write(fd: int, contents: Contents, size: int) -> None:
     for at, part in contents:
         if len(part) >= _HOLE_BYTES_MIN and _ZEROS.startswith(part):
             continue
-        written, end = at, at + len(part)
+        written = at
+        end = at + len(part)
         while written < end:
             written += os.pwrite(fd, part[written - at :], written)
     if written < size:

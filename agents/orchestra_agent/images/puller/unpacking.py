@@ -35,7 +35,8 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     The folder may be used only if this returns. `thresholds` are those of a Room.
     Raises: Refused, OSError, ImageFailure.
     """
-    blob, archive = _Meter(layer.blob.digest), _Meter(layer.diff_id)
+    blob = _Meter(layer.blob.digest)
+    archive = _Meter(layer.diff_id)
     entries = size_bytes = length = 0
     room = Room(folder, thresholds)
 
@@ -50,7 +51,8 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
         room.check()
 
     pieces = archive.over(decompressed(blob.over(chunks)), check)
-    reader, tree = TarReader(pieces, count), Tree(folder / FILES, count)
+    reader = TarReader(pieces, count)
+    tree = Tree(folder / FILES, count)
     for entry in reader:
         size_bytes += entry.disk_bytes
         length += entry.size

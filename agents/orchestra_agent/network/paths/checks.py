@@ -21,10 +21,12 @@ from orchestra_agent.network.peers import Path, Way
 
 _TICK_S: Final = 1.0
 # Each tick patrols this many paths in turn, and this many that are new.
-_PER_TICK, _NEW_PER_TICK = 4, 20
+_PER_TICK = 4
+_NEW_PER_TICK = 20
 _EXAMINERS: Final = 8
 # An alarm tries at most this many paths, and is then ignored for some seconds.
-_ALARM_PATHS, _ALARM_PAUSE_S = 64, 2.0
+_ALARM_PATHS = 64
+_ALARM_PAUSE_S = 2.0
 # Of all paths to nodes that are off, one is examined in this time, and each at most in three times that.
 _ASLEEP_PAUSE_S: Final = 10.0
 # Once this many paths have needed the tunnel and none has worked without, untried ones take it too.
@@ -84,14 +86,17 @@ class PathChecks:
 
     def use(self, paths: Mapping[Range, Path]) -> None:
         """Sets the paths, after the routes have been set."""
-        before, now = self._states, asyncio.get_running_loop().time()
+        before = self._states
+        now = asyncio.get_running_loop().time()
         self._states = {}
         for to, path in paths.items():
             state = before.get(to)
             if state is None or (state.path.node, state.path.address) != (path.node, path.address):
                 # In a large cluster the others do not all try a new node at once.
-                state, self._new[to] = _State(path), now + self._rng.uniform(0, len(paths) / _NEW_PER_TICK)
-            state.path, self._states[to] = path, state
+                state = _State(path)
+                self._new[to] = now + self._rng.uniform(0, len(paths) / _NEW_PER_TICK)
+            state.path = path
+            self._states[to] = state
         if before.keys() != paths.keys():
             self._turns = deque(self._rng.sample(list(paths), len(paths)))
         self._new = {to: at for to, at in self._new.items() if to in paths}
@@ -154,7 +159,8 @@ class PathChecks:
 
     def _ping(self, state: _State) -> tuple[Sent, Sent]:
         """Sends a probe of the path's MTU, and one of the devices' MTU if that is larger."""
-        path, kind = state.path, Kind.CALL if state.needs_call else Kind.PING
+        path = state.path
+        kind = Kind.CALL if state.needs_call else Kind.PING
         usual = self.prober.send(path, kind, mtu := self._mtu(path))
         return usual, self.prober.send(path, kind, path.mtu) if mtu < path.mtu else usual
 
@@ -185,11 +191,14 @@ class PathChecks:
     # -- suspects ----------------------------------------------------------------------------------
 
     def _start_examiners(self, tasks: asyncio.TaskGroup) -> None:
-        now, due = asyncio.get_running_loop().time(), []
+        now = asyncio.get_running_loop().time()
+        due = []
         for to, state in self._suspects.items():
             if state.was_awake != (is_awake := self._is_awake(state.path.node)):
                 # What was found while the node was off, or on its way there, says nothing about the network.
-                state.was_awake, state.health, state.rests_until = is_awake, None, 0
+                state.was_awake = is_awake
+                state.health = None
+                state.rests_until = 0
                 self._changed()
             if (
                 state.rests_until <= now
@@ -220,7 +229,8 @@ class PathChecks:
             del self._examining[to]
         if health.is_well and self._suspects.get(to) is state:
             del self._suspects[to]
-            state.health, state.needs_call = None, True
+            state.health = None
+            state.needs_call = True
         elif not (state.has_answered or state.was_awake) and self._suspects.get(to) is state:
             del self._suspects[to]
         # The more nodes there are, the more of them examine the one that has the fault.
@@ -233,7 +243,8 @@ class PathChecks:
         self._note(state, answers=not sample.is_silent)
         is_too_narrow = sample.loses_large and not await self._narrow(state)
         health = state.health = state.health or Health(path.node)
-        before, now = (health.fault, state.deaf_until), asyncio.get_running_loop().time()
+        before = (health.fault, state.deaf_until)
+        now = asyncio.get_running_loop().time()
         if sample.is_one_way or now > state.deaf_until:
             state.deaf_until = now + _DEAF_S if sample.is_one_way else 0
         health.add(sample, is_near=path.is_near, is_too_narrow=is_too_narrow)

@@ -14,7 +14,8 @@ _SILENT_SAMPLES: Final = 3
 # Fewer answers than this may have come in the moment when an outage began or ended.
 _ANSWERS_MIN: Final = 3
 # Loss is judged over this many samples at least, and at most.
-_LOSS_SAMPLES, _WINDOW = 3, 5
+_LOSS_SAMPLES = 3
+_WINDOW = 5
 _LOSS_PERCENT: Final = 10
 # A short outage loses many probes too, but in a row.
 _GAPS_MIN: Final = 5
@@ -79,7 +80,8 @@ class Health:
         if sample.is_silent:
             self._add_silent(sample, is_near)
             return
-        self.silent, self._is_one_way = 0, False
+        self.silent = 0
+        self._is_one_way = False
         self._window.append(sample.routed)
         self.fault = Fault(Trouble.LargePacketsLost, self._peer) if is_too_narrow else self._loss()
 

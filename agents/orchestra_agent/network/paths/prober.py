@@ -59,13 +59,15 @@ class Prober:
 
     def answered(self, sender: bytes, probe: Probe) -> None:
         """Takes an answer."""
-        if (sent := self._waiting.get(probe.token)) is not None and sent.to == sender:
+        sent = self._waiting.get(probe.token)
+        if sent is not None and sent.to == sender:
             sent.is_answered = True
             sent.by_kernel |= probe.kind is not Kind.ANSWER
 
     def called(self, sender: bytes, probe: Probe) -> None:
         """Takes a call."""
-        if (path := self._paths.get(sender)) is None or self.wire is None:
+        path = self._paths.get(sender)
+        if path is None or self.wire is None:
             return
         self._calls[path.node] += 1
         if probe.kind is Kind.TAKE_TUNNEL:
@@ -108,7 +110,9 @@ class Prober:
         """Tries a path for about two seconds. While the routes are silent, it tries the other ways too."""
         calls = self._calls[path.node]
         routed: list[Sent] = []
-        large, knocks, machine = [], [], []
+        large = []
+        knocks = []
+        machine = []
         for number in range(_ROUNDS):
             routed.append(self.send(path, Kind.CALL))
             await asyncio.sleep(_ROUND_S)
@@ -120,15 +124,19 @@ class Prober:
                 knocks.append(self.send(path, Kind.KNOCK))
                 machine.append(self.send(path, Kind.MACHINE))
         await self.settle([*routed, *large, *knocks, *machine])
-        answers, calls = [each.is_answered for each in routed], self._calls[path.node] - calls
+        answers = [each.is_answered for each in routed]
+        calls = self._calls[path.node] - calls
         return Sample(answers, _answered(large), _answered(knocks), _answered(machine), calls)
 
     async def find_mtu(self, path: Path) -> int:
         """Returns the size of the largest packet that passes, or 0 if even the least MTU does not."""
-        least, best = _MTU_MIN[path.to.version], 0
-        low, high = least, path.mtu
+        least = _MTU_MIN[path.to.version]
+        best = 0
+        low = least
+        high = path.mtu
         while low <= high:
-            step, tried = (high - low) // _SIZES + 1, []
+            step = (high - low) // _SIZES + 1
+            tried = []
             for _ in range(3):
                 tried += [(size, self.send(path, Kind.CALL, size)) for size in range(low, high + 1, step)]
                 await asyncio.sleep(_ROUND_S)
@@ -136,7 +144,8 @@ class Prober:
             if not (passed := [size for size, sent in tried if sent.is_answered]):
                 break
             best = max(passed)
-            low, high = best + 1, min(best + step - 1, high)
+            low = best + 1
+            high = min(best + step - 1, high)
         return best
 
 

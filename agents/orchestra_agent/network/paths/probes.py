@@ -14,7 +14,8 @@ from orchestra_agent.kernel.ip import Ip, Range, checksum
 from orchestra_agent.network.layout import gateway_of, mac_of, tunnel_id
 
 # ICMP's identifiers, by which the sockets' filters know the packets. Only a call wakes the agent.
-QUIET_ID, CALL_ID = 0x4F50, 0x4F51
+QUIET_ID = 0x4F50
+CALL_ID = 0x4F51
 # These are by IP version.
 REQUEST: Final = {4: 8, 6: 128}
 REPLY: Final = {4: 0, 6: 129}
@@ -83,7 +84,8 @@ def split(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
 
 def tunnelled(source: Ip, to: Ip, primary: Range, probe: Probe) -> bytes:
     """Returns the VXLAN datagram for a probe between two gateways. `primary` is the peer's first range."""
-    version, ends = to.version, source.packed + to.packed
+    version = to.version
+    ends = source.packed + to.packed
     message = encode(version, probe)
     if version == 4:
         head = struct.pack("!BxH4xBB2x", 0x45, IP_HEADER_BYTES[4] + len(message), _HOPS, ICMP[4])

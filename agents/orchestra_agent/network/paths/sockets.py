@@ -16,7 +16,9 @@ from orchestra_agent.network.paths import probes
 from orchestra_agent.network.paths.probes import Kind, Probe
 from orchestra_agent.network.peers import Path
 
-_IP_PKTINFO, _IP_MTU_DISCOVER, _IPV6_MTU_DISCOVER = 8, 10, 23
+_IP_PKTINFO = 8
+_IP_MTU_DISCOVER = 10
+_IPV6_MTU_DISCOVER = 23
 # Forbids fragments, and sends a packet even if it is larger than the MTU that the route has.
 _PMTUDISC_PROBE: Final = 3
 # The filters cut a packet after this many bytes, which hold all that is read.
@@ -78,9 +80,11 @@ class ProbeSockets:
         """Sends a probe the way that its kind says, or an answer the way of the kind that it answers."""
         way = probe.kind if answers is None else answers
         own = netns.node.tunnel_source or self._layout.address
-        source, to = self._gateways[path.to.version], gateway_of(path.to)
+        source = self._gateways[path.to.version]
+        to = gateway_of(path.to)
         if way is Kind.MACHINE:
-            source, to = own, path.address
+            source = own
+            to = path.address
         # A probe that cannot leave is lost like any other, and the checks find out why.
         with contextlib.suppress(OSError):
             if way in (Kind.KNOCK, Kind.TAKE_TUNNEL):
@@ -95,7 +99,8 @@ class ProbeSockets:
             if version == 4:
                 sender, _, message = probes.split(4, packet)
             else:
-                sender, message = socket.inet_pton(socket.AF_INET6, str(host).partition("%")[0]), packet
+                sender = socket.inet_pton(socket.AF_INET6, str(host).partition("%")[0])
+                message = packet
             if (probe := probes.decode(message)) is not None:
                 self._answered(sender, probe)
 

@@ -56,7 +56,8 @@ class LogFile(Serializable):
             os.makedirs(os.path.dirname(self._path), exist_ok=True)
             self._fd = os.open(self._path, flags, 0o640)
         found = os.fstat(self._fd)
-        self._size, self._inode = found.st_size, found.st_ino
+        self._size = found.st_size
+        self._inode = found.st_ino
 
     def _reopen_if_replaced(self) -> None:
         """Notices that another program truncated, renamed or removed the file. Raises: OSError."""

@@ -7,7 +7,8 @@ import sys
 
 from orchestra_agent.runtime.spawner import cgroupfs
 
-_SYS_CLONE3, _CLONE_INTO_CGROUP = 435, 1 << 33
+_SYS_CLONE3 = 435
+_CLONE_INTO_CGROUP = 1 << 33
 
 
 def fork_into(group: str) -> int:

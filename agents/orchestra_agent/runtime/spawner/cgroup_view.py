@@ -66,7 +66,8 @@ class Hierarchies(StatePart):
             each = found.setdefault(point, _Hierarchy(point, of_agent, f"{of_agent}/{name}", not key))
             each.has_devices |= key == cgroupfs.DEVICES
             if key in used:
-                each.of_node, each.is_used = used[key], True
+                each.of_node = used[key]
+                each.is_used = True
         self._all = list(found.values())
         unified = [each for each in self._all if each.is_unified and (each.is_used or each.point == _PLACE)]
         self._shown = unified or [each for each in self._all if not each.is_unified]
@@ -77,7 +78,8 @@ class Hierarchies(StatePart):
         devices: the directory of its group in the devices controller, "" without one.
         """
         security = request.get("security") or {}
-        is_privileged, is_confined = bool(security.get("privileged")), bool(security.get("confined"))
+        is_privileged = bool(security.get("privileged"))
+        is_confined = bool(security.get("confined"))
         if _may_manage(security):
             # systemd also mounts hierarchies that it is not shown, and takes over the group that it is in.
             self._make(group, self._all)
@@ -87,9 +89,11 @@ class Hierarchies(StatePart):
         if is_unified and is_privileged and (host_pids or _mounts_nodes_groups(request)):
             # It is there to look after the node, as an agent for monitoring or for the network is.
             return [("", self._shown[0].point, True)], False
-        mounts, is_in_all = [], group in self.in_all_hierarchies
+        mounts = []
+        is_in_all = group in self.in_all_hierarchies
         for each in self._shown:
-            name, own = "" if is_unified else os.path.basename(each.point), f"{each.of_node}/{group}"
+            name = "" if is_unified else os.path.basename(each.point)
+            own = f"{each.of_node}/{group}"
             if each.has_devices and devices:
                 mounts.append((name, devices, False))
             elif each.is_used or (is_in_all and os.path.isdir(own)):

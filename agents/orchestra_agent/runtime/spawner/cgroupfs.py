@@ -134,7 +134,8 @@ def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
     found: dict[str, tuple[str, str]] = {}
     for name, point, top in mounts(proc, every=every):
         if name in own and name not in found:
-            path, above = own[name], top.rstrip("/")
+            path = own[name]
+            above = top.rstrip("/")
             inside = path.removeprefix(above) if f"{path}/".startswith(f"{above}/") else path
             found[name] = (point, point + inside.rstrip("/"))
     return found

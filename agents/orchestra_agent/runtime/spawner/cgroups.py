@@ -30,7 +30,8 @@ _PERIOD_US = 100_000
 _QUOTA_US_MIN = 1000
 # The group in the devices controller that containers with the default rules may share. No pod has this name.
 _DEFAULT_DEVICES = "default.rules"
-_SHARES_MIN, _SHARES_MAX = 2, 262_144
+_SHARES_MIN = 2
+_SHARES_MAX = 262_144
 
 
 def node_group(node_tag: int) -> str:
@@ -107,7 +108,8 @@ class Cgroups(Serializable):
     def _open_v1(self, own: Mapping[str, str], name: str) -> None:
         """Makes the node's group for each controller of version 1, below the agent's group in `own`."""
         missing = [key for key in cgroupfs.CONTROLLERS if key not in own]
-        self.missing, why = "", "not mounted"
+        self.missing = ""
+        why = "not mounted"
         for key, group in own.items():
             try:
                 cgroupfs.make(f"{group}/{name}")
@@ -263,7 +265,8 @@ class Cgroups(Serializable):
                 # The OOM killer ends the whole container: half of one rarely works.
                 cgroupfs.write_if_exists(f"{path}/memory.oom.group", "1")
             return
-        with_swap, memory = f"{path}/memory.memsw.limit_in_bytes", f"{path}/memory.limit_in_bytes"
+        with_swap = f"{path}/memory.memsw.limit_in_bytes"
+        memory = f"{path}/memory.limit_in_bytes"
         # The kernel refuses a limit of memory and swap below that of memory: so raise the first one first.
         raised = not limit or limit > cgroupfs.read_number(memory)
         for file in (with_swap, memory) if raised else (memory, with_swap):

@@ -10,7 +10,8 @@ import re
 
 from orchestra_agent.runtime.spawner import syscalls
 
-_MADV_DONTNEED, _MADV_POPULATE_WRITE = 4, 23
+_MADV_DONTNEED = 4
+_MADV_POPULATE_WRITE = 23
 
 
 def _clean_mappings() -> list[tuple[int, int]]:

@@ -333,7 +333,8 @@ class Spawner(state.Serializable):
 
     def _do_list(self, request: dict[str, Any]) -> dict[str, Any]:
         """Everything that an agent needs to take over from an earlier one."""
-        node, groups = self._forker.node_rootfs, self._forker.cgroups
+        node = self._forker.node_rootfs
+        groups = self._forker.cgroups
         processes = self._supervisor.processes.values()
         if node is not None and request.get("agent"):
             self._stale_mounts.follow(request["agent"], node, self._forker.preforked)

@@ -32,8 +32,15 @@ _ANSWER_S = 5.0
 _RETRY_S = 0.03
 _RETRY_MAX_S = 1.0
 # Source: RFC 9113 §4.1 and §6.
-_FRAME_HEAD, _ACK, _END_STREAM = 9, 1, 1
-_DATA, _HEADERS, _RESET, _SETTINGS, _PING, _GO_AWAY = 0, 1, 3, 4, 6, 7
+_FRAME_HEAD = 9
+_ACK = 1
+_END_STREAM = 1
+_DATA = 0
+_HEADERS = 1
+_RESET = 3
+_SETTINGS = 4
+_PING = 6
+_GO_AWAY = 7
 
 
 class DeathNotice(Serializable):
@@ -63,7 +70,10 @@ class DeathNotice(Serializable):
 
     def set(self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()) -> None:
         """Replaces the call. One that is being made is not cancelled."""
-        self.host, self.port, self.call, self.hold_s = host, port, call, hold_s
+        self.host = host
+        self.port = port
+        self.call = call
+        self.hold_s = hold_s
         self.tls = list(tls)
         self.due = 0.0
 
@@ -108,7 +118,8 @@ class DeathNotice(Serializable):
 
     def _call_until_answered(self) -> None:
         """Calls again whenever the call breaks, until `hold_s` are over."""
-        end, pause_s = time.monotonic() + self.hold_s, _RETRY_S
+        end = time.monotonic() + self.hold_s
+        pause_s = _RETRY_S
         while not self._call(end) and time.monotonic() < end:
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
@@ -137,7 +148,8 @@ class DeathNotice(Serializable):
             self._connect() as master,
         ):
             master.sendall(self.call)
-            received, answered = b"", False
+            received = b""
+            answered = False
             while True:
                 # A call that ends before the answer counts as cancelled.
                 master.settimeout(max(0.01, end - time.monotonic()) if self.hold_s else _ANSWER_S)
@@ -172,7 +184,8 @@ def read_frames(data: bytes) -> Frames:
     found = Frames()
     while len(data) >= found.length + _FRAME_HEAD:
         start = found.length
-        kind, flags = data[start + 3], data[start + 4]
+        kind = data[start + 3]
+        flags = data[start + 4]
         end = start + _FRAME_HEAD + int.from_bytes(data[start : start + 3], "big")
         if len(data) < end:
             break

@@ -76,7 +76,8 @@ def _rules_for(path: str, disk_access: str) -> Iterator[Rule]:
         except OSError:
             # It was unplugged. The mount reports that, if it matters.
             continue
-        major, minor = os.major(found.st_rdev), os.minor(found.st_rdev)
+        major = os.major(found.st_rdev)
+        minor = os.minor(found.st_rdev)
         if stat.S_ISBLK(found.st_mode):
             yield "b", major, minor, disk_access
         elif stat.S_ISCHR(found.st_mode):

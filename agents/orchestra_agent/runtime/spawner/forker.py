@@ -192,7 +192,10 @@ class Forker(Serializable):
         is_image = self.node_rootfs is not None and request.get("base") == "image"
         is_pid_1 = is_image and sandbox.separate_pids and target is None
         ends = stdio.for_container(request, own_terminal=is_image)
-        tag, pause_pid, pid_namespace, status = self.next_tag(), 0, -1, -1
+        tag = self.next_tag()
+        pause_pid = 0
+        pid_namespace = -1
+        status = -1
         try:
             if self.node_rootfs is not None:
                 if not is_image:
@@ -241,7 +244,8 @@ class Forker(Serializable):
             if pid_namespace >= 0:
                 os.close(pid_namespace)
         process = Process(request["container"], sandbox.pod, pid, tag, status, request)
-        process.pause_pid, process.is_pid_1 = pause_pid, is_pid_1
+        process.pause_pid = pause_pid
+        process.is_pid_1 = is_pid_1
         process.own_pids = is_pid_1 or bool(pause_pid)
         process.log = log
         if request.get("own_terminal"):
@@ -255,7 +259,8 @@ class Forker(Serializable):
         security = request.get("security")
         if not security or security["privileged"]:
             return
-        group, rules = cgroups.group_of(request["container"]), device_rules.rules_of(request)
+        group = cgroups.group_of(request["container"])
+        rules = device_rules.rules_of(request)
         may_share = request.get("base") == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
             # Then it has only the devices that are mounted for it.
@@ -268,7 +273,8 @@ class Forker(Serializable):
     ) -> tuple[int, int, int] | None:
         """(pid, status descriptor, pause_pid) of the preforked process; None if it does not suit."""
         security = request.get("security") or {}
-        node, pod = self.node_rootfs, sandbox.rootfs
+        node = self.node_rootfs
+        pod = sandbox.rootfs
         if node is None or pod is None or not sandbox.separate_pids or sandbox.users is not None:
             return None
         if security.get("privileged") or security.get("unmasked"):
@@ -365,7 +371,8 @@ class Forker(Serializable):
         process = Process(f"{main.id}#{request['id']}", sandbox.pod, pid, main.tag, status, request)
         process.inside = main.id
         if "streams" in request:
-            process.interactive, process.client_fds = True, ends.outer
+            process.interactive = True
+            process.client_fds = ends.outer
         else:
             process.output_fd = ends.outer[0]
             process.deadline = time.monotonic() + request["timeout_ms"] / 1000

@@ -62,7 +62,8 @@ class Guard:
         """Notes that a child of the spawner has ended. If it is the guard, the next start makes another."""
         if pid == self.pid:
             os.close(self._pipe)
-            self.pid, self._pipe = 0, -1
+            self.pid = 0
+            self._pipe = -1
 
 
 def sweep(node_tag: int) -> None:

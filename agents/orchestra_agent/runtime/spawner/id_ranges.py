@@ -13,11 +13,13 @@ import struct
 from collections.abc import Iterable, Iterator
 
 SIZE = 1 << 16
-FIRST, COUNT = 0x7800_0000, 2046
+FIRST = 0x7800_0000
+COUNT = 2046
 # Each range in use has a lock on one byte here, so that the spawners of a machine take different ones.
 _LOCKS = "/run/orchestra-user-ids.lock"
 _F_OFD_SETLK = 37
-_ACCOUNTS, _DELEGATED = ("/etc/passwd", "/etc/group"), ("/etc/subuid", "/etc/subgid")
+_ACCOUNTS = ("/etc/passwd", "/etc/group")
+_DELEGATED = ("/etc/subuid", "/etc/subgid")
 
 
 def claim(pod: str, record: str) -> tuple[int, int]:
@@ -50,7 +52,8 @@ def taken_ranges(accounts: bytes, delegated: bytes) -> set[int]:
     """
     spans = [(each, 1) for line in accounts.splitlines() for each in _numbers(line.split(b":")[2:4])]
     for line in delegated.splitlines():
-        if len(found := list(_numbers(line.split(b":")[1:3]))) == 2:
+        found = list(_numbers(line.split(b":")[1:3]))
+        if len(found) == 2:
             spans.append((found[0], found[1]))
     taken: set[int] = set()
     for first, count in spans:

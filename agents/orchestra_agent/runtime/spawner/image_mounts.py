@@ -33,13 +33,15 @@ if TYPE_CHECKING:
     from typing import Any
 
 # Below NodeRootfs.directory: the container's /dev, and an empty directory that covers masked ones.
-_DEV, _EMPTY = "stage/image/dev", "stage/image/empty"
+_DEV = "stage/image/dev"
+_EMPTY = "stage/image/empty"
 _TTY_GROUP = 5
 
 
 def stage(node: NodeRootfs, first_id: int = 0) -> None:
     """Mounts what depends on neither pod nor image. first_id: of a pod's user namespace. Raises: OSError."""
-    dev, empty = f"{node.directory}/{_DEV}", f"{node.directory}/{_EMPTY}"
+    dev = f"{node.directory}/{_DEV}"
+    empty = f"{node.directory}/{_EMPTY}"
     for path in (dev, empty):
         os.makedirs(path, exist_ok=True)
     mask(empty)
@@ -122,7 +124,8 @@ def _mount_etc_files(
     node: NodeRootfs, pod: PodRootfs, volumes: set[str], read_only_root: bool
 ) -> list[VolumeMount]:
     """Mounts the files that all containers of the pod share. Returns the ones whose place is not plain."""
-    at, later = node.mount_point, []
+    at = node.mount_point
+    later = []
     is_plain = "/etc" not in volumes and _is(stat.S_IFDIR, f"{at}/etc")
     for path, source in pod.files_of_images().items():
         if path in volumes:

@@ -23,13 +23,15 @@ if TYPE_CHECKING:
 
 KIND = "of image"
 # A copy delays the start. A VOLUME with more than this stays in the container's writable layer.
-_BYTES_MAX, _FILES_MAX = 64 << 20, 10_000
+_BYTES_MAX = 64 << 20
+_FILES_MAX = 10_000
 _OF_KERNEL = ("/proc/", "/sys/", "/dev/")
 
 
 def make(request: Mapping[str, Any], upper: str, others: Sequence[VolumeMount]) -> list[VolumeMount]:
     """Makes an empty directory in `upper` for each VOLUME where the pod mounts nothing. Raises: OSError."""
-    taken, made = {mount.target for mount in others}, []
+    taken = {mount.target for mount in others}
+    made = []
     for number, path in enumerate(request["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = VolumeMount(folder, path, False, folder, kind=KIND)
@@ -73,7 +75,8 @@ def fill(fd: int, mount: VolumeMount) -> int:
 
 def _files_below(top: str) -> list[tuple[str, os.stat_result]] | None:
     """The directory as `/.` and all that is in it, each after its parent. None if it is too much to copy."""
-    files, size = [("/.", os.stat(top))], 0
+    files = [("/.", os.stat(top))]
+    size = 0
     for folder, found in files:
         if stat.S_ISDIR(found.st_mode):
             for name in os.listdir(top + folder):

@@ -48,7 +48,8 @@ def start(
         os._exit(child.EXIT_NOT_STARTED)
 
     with waiting, building:
-        first, namespace = user_namespaces.fork_first(fork, enter, become_program), -1
+        first = user_namespaces.fork_first(fork, enter, become_program)
+        namespace = -1
         try:
             namespace = os.open(f"/proc/{first}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
             with pid_namespaces.entered(namespace):

@@ -113,7 +113,9 @@ class MemoryWatch:
         self._lowest = min(self._lowest, total)
         if now < self._measure_at and total - self._lowest <= self._room:
             return ()
-        living, victims, room = dict(members()), [], max(limits.values())
+        living = dict(members())
+        victims = []
+        room = max(limits.values())
         # Containers come before their pods, which may be within their limits without them.
         for group, limit in sorted(limits.items(), reverse=True):
             inside = processes_in(group, living)
@@ -122,7 +124,9 @@ class MemoryWatch:
             if used > limit and inside:
                 victims.append(_worst(inside, limit))
                 del living[victims[-1]]
-        self._lowest, self._room, self._measure_at = total, max(room, _GROWTH_MIN), now + _MEASURE_S
+        self._lowest = total
+        self._room = max(room, _GROWTH_MIN)
+        self._measure_at = now + _MEASURE_S
         return victims
 
 

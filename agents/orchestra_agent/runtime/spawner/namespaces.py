@@ -33,7 +33,8 @@ def enter_own() -> None:
             syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
             os.environ[_ENTERED] = str(os.getpid())
         return
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     # An agent with subordinate ids is in its user namespace already.
     syscalls.unshare(syscalls.CLONE_NEWUSER * bool(user) | syscalls.CLONE_NEWNS | syscalls.CLONE_NEWPID)
     # user_namespaces(7): a process that could drop groups would get files that deny access to a group.

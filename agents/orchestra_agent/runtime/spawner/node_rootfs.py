@@ -147,7 +147,8 @@ class NodeRootfs(Serializable):
             os.setxattr(f"{layer}/dev", _OPAQUE, b"y")
             make_devices(f"{layer}/dev")
         self.image_layer = layer
-        self.image_options, self.image_upper_in_memory = self.overlay_options, self.upper_in_memory
+        self.image_options = self.overlay_options
+        self.image_upper_in_memory = self.upper_in_memory
         for in_memory, folder in ((False, self.data), (True, self.directory)):
             if not self.image_options:
                 self.image_upper_in_memory = in_memory

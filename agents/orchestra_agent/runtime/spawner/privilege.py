@@ -126,9 +126,11 @@ def _use_ids(security: dict[str, Any], root: int | None) -> None:
 
 def _become(security: Mapping[str, Any]) -> int:
     """Sets user and groups; the user's id. An agent without root can run containers as its own user only."""
-    user, group = security["user"], security["group"]
+    user = security["user"]
+    group = security["group"]
     asked = user is not None or group is not None
-    groups, of_devices = security["groups"], _device_groups(security["devices"])
+    groups = security["groups"]
+    of_devices = _device_groups(security["devices"])
     if os.geteuid() != 0:
         if asked and (user not in (None, os.geteuid()) or group not in (None, os.getegid())):
             raise _not_root(user)

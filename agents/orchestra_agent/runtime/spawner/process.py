@@ -186,7 +186,8 @@ class Process(Serializable):
 
     def time_out(self) -> None:
         """Kills a command whose deadline has passed."""
-        self.timed_out, self.deadline = True, 0.0
+        self.timed_out = True
+        self.deadline = 0.0
         self.kill()
         process_tags.signal_session(self.pid, self.tag, signal.SIGKILL)
 

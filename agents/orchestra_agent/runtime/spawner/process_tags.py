@@ -79,7 +79,8 @@ def tag_as_relay(is_relay: bool) -> None:
 
 def spawners(node_tag: int) -> list[int]:
     """The node's spawner, and its children that are no container yet."""
-    mark, found = _node_mark(node_tag), []
+    mark = _node_mark(node_tag)
+    found = []
     for name in os.listdir("/proc"):
         if name.isdigit() and (limits := _limits(int(name)))[0] == mark != limits[1] and _alive(int(name)):
             found.append(int(name))

@@ -60,7 +60,8 @@ def stage(node: NodeRootfs, request: Mapping[str, Any]) -> None:
     syscalls.unshare(syscalls.CLONE_NEWNS)
     # Mounts of pods still appear here; mounts made here stay here.
     mount("", "/", "", MS_SLAVE | MS_REC)
-    at, security = f"{node.directory}/{_STAGE}", request.get("security") or {}
+    at = f"{node.directory}/{_STAGE}"
+    security = request.get("security") or {}
     for path in _STAGED:
         os.makedirs(at + path, exist_ok=True)
     mount("proc", f"{at}/proc", "proc", MS_HARMLESS)
@@ -105,7 +106,9 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any])
     """Mounts a root of the node's files or programs. Returns what is to be mounted among the volumes."""
     at = node.mount_point
     security = request.get("security") or {}
-    names, layers, wanted = f"{pod.path}/names", request.get("layers", ()), []
+    names = f"{pod.path}/names"
+    layers = request.get("layers", ())
+    wanted = []
     if request.get("base") == "programs":
         image_rootfs.mount_empty(node, names, _upper(pod, request, node.image_upper_in_memory))
         confined_rootfs.show_programs(node, request["shown"])
@@ -160,7 +163,8 @@ def _upper(pod: PodRootfs, request: Mapping[str, Any], in_memory: bool) -> str:
 
 
 def _mount_node_files(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> None:
-    at, is_overlay = node.mount_point, _is_overlay(node, request)
+    at = node.mount_point
+    is_overlay = _is_overlay(node, request)
     if is_overlay:
         upper = _upper(pod, request, node.upper_in_memory)
         make_upper(upper)

@@ -104,10 +104,18 @@ _CLONE3 = 435
 _X32 = 0x40000000
 # CLONE_NEWNS | NEWCGROUP | NEWUTS | NEWIPC | NEWUSER | NEWPID | NEWNET
 _NEW_NAMESPACES = 0x7E020000
-_EPERM, _ENOSYS = 1, 38
-_LOAD, _JUMP, _EQUAL, _AT_LEAST, _ANY_BIT, _RETURN = 0x20, 0x05, 0x15, 0x35, 0x45, 0x06
+_EPERM = 1
+_ENOSYS = 38
+_LOAD = 0x20
+_JUMP = 0x05
+_EQUAL = 0x15
+_AT_LEAST = 0x35
+_ANY_BIT = 0x45
+_RETURN = 0x06
 # Offsets in struct seccomp_data: the call's number, the architecture, the low half of the first argument.
-_NUMBER, _ARCHITECTURE, _FIRST = 0, 4, 16
+_NUMBER = 0
+_ARCHITECTURE = 4
+_FIRST = 16
 
 
 def _step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:

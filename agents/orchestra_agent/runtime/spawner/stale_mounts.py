@@ -29,7 +29,8 @@ class StaleMounts:
         """Begins to watch. agent: its directory in /proc. Raises: OSError."""
 
         def changed() -> None:
-            shown, has_detached = node.host_mounts, self._detach_stale(node.data)
+            shown = node.host_mounts
+            has_detached = self._detach_stale(node.data)
             node.read_mounts()
             # These processes have copies too. They stay otherwise, because runc mounts a file at each start.
             if has_detached or shown != node.host_mounts:

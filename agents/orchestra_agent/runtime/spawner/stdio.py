@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 _PIPE_BYTES = 1 << 18
 _F_SETPIPE_SZ = 1031
 # Source: ioctl_tty(2); the device number of every /dev/ptmx.
-_TIOCSCTTY, _TIOCSWINSZ = 0x540E, 0x5414
+_TIOCSCTTY = 0x540E
+_TIOCSWINSZ = 0x5414
 _TIOCSPTLCK = 0x40045431
 _TIOCGPTPEER = 0x5441
 _PTMX = os.makedev(5, 2)

@@ -13,12 +13,16 @@ import signal
 
 from orchestra_agent.runtime.spawner import syscalls
 
-_PTRACE_CONT, _PTRACE_DETACH, _PTRACE_SEIZE = 7, 17, 0x4206
+_PTRACE_CONT = 7
+_PTRACE_DETACH = 17
+_PTRACE_SEIZE = 0x4206
 # These do not kill PID 1 while it is traced: it would repeat the faulty instruction for ever.
 _FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
 
 # What became of a signal: the program's handler runs, the kernel drops it, or it was another signal.
-HANDLED, DROPPED, OTHER = "handled", "dropped", "other"
+HANDLED = "handled"
+DROPPED = "dropped"
+OTHER = "other"
 
 
 def watch(pid: int) -> None:

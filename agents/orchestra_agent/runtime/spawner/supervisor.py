@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from typing import ClassVar
 
 # How often to look whether a killed container's processes are gone. The pause doubles up to the maximum.
-RECHECK_S, _RECHECK_MAX_S = 0.005, 0.5
+RECHECK_S = 0.005
+_RECHECK_MAX_S = 0.5
 # How long a command may take to end after its caller has gone.
 _HANG_UP_MS = 2000
 # Programs that only wait. A script often ends with one.
@@ -62,7 +63,8 @@ class Supervisor(StatePart):
         self._by_pid: dict[int, Process] = {}
         # Ids of processes that are reaped but have not ended.
         self._ending: set[str] = set()
-        self._check_at, self._recheck_s = 0.0, RECHECK_S
+        self._check_at = 0.0
+        self._recheck_s = RECHECK_S
         # By id, containers whose PID 1 runs on only because the kernel has dropped its stop signal: from when
         # on it may be killed, by the monotonic clock.
         self._unstopped: dict[str, float] = {}
@@ -161,7 +163,8 @@ class Supervisor(StatePart):
         if process.is_pid_1:
             stop_signals.watch(process.pid)
         os.kill(process.pid, number)
-        process.signalled, process.stop_signal = True, number
+        process.signalled = True
+        process.stop_signal = number
 
     def _got_signal(self, process: Process, status: int) -> None:
         found = stop_signals.pass_on(process.pid, status, process.stop_signal)
@@ -192,7 +195,8 @@ class Supervisor(StatePart):
                 return
             if pid == 0:
                 return
-            self._check_at, self._recheck_s = 0.0, RECHECK_S
+            self._check_at = 0.0
+            self._recheck_s = RECHECK_S
             if os.WIFSTOPPED(status):
                 self._got_signal(self._by_pid[pid], status)
                 continue
@@ -351,7 +355,8 @@ class Supervisor(StatePart):
 
     def _limited(self, *more: str) -> dict[Process, list[int]]:
         """The processes of each running container that has such a limit, or is in a group of `more`."""
-        groups, cgroups = {*self._memory_limits, *more}, self._forker.cgroups
+        groups = {*self._memory_limits, *more}
+        cgroups = self._forker.cgroups
         running = (each for each in self.processes.values() if not (each.inside or each.ended or each.killed))
         limited = [each for each in running if each.pod in groups or each.group in groups]
         if cgroups.version:
@@ -369,7 +374,8 @@ class Supervisor(StatePart):
         process.kill()
         if not process.inside:
             self._forker.cgroups.thaw(process.group)
-        self._check_at, self._recheck_s = 0.0, RECHECK_S
+        self._check_at = 0.0
+        self._recheck_s = RECHECK_S
         if process.own_pids:
             return
         if process.inside or not self._forker.cgroups.kill(process.group):

@@ -42,21 +42,30 @@ _PR_SET_SECCOMP = 22
 _PR_CAPBSET_DROP = 24
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
-_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE = 47, 2
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_RAISE = 2
 _SECCOMP_MODE_FILTER = 2
 _CAPABILITY_VERSION_3 = 0x20080522
 # These have the same number on every architecture.
-_SYS_OPEN_TREE, _SYS_MOVE_MOUNT, _SYS_MOUNT_SETATTR = 428, 429, 442
-_SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
+_SYS_OPEN_TREE = 428
+_SYS_MOVE_MOUNT = 429
+_SYS_MOUNT_SETATTR = 442
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
 # By the beginning of the machine's name: for programs of 32 and of 64 bits.
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
 _KEYCTL_JOIN_SESSION_KEYRING = 1
-_BPF_PROG_LOAD, _BPF_PROG_ATTACH = 5, 8
-_BPF_PROG_TYPE_CGROUP_DEVICE, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI = 15, 6, 2
+_BPF_PROG_LOAD = 5
+_BPF_PROG_ATTACH = 8
+_BPF_PROG_TYPE_CGROUP_DEVICE = 15
+_BPF_CGROUP_DEVICE = 6
+_BPF_F_ALLOW_MULTI = 2
 _MFD_CLOEXEC = 1
-_OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = 1, 4
-_AT_EMPTY_PATH, _AT_RECURSIVE = 0x1000, 0x8000
+_OPEN_TREE_CLONE = 1
+_MOVE_MOUNT_F_EMPTY_PATH = 4
+_AT_EMPTY_PATH = 0x1000
+_AT_RECURSIVE = 0x8000
 _MOUNT_ATTR_IDMAP = 0x100000
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -154,7 +163,8 @@ def clone_mount(place: str, *, recursive: bool = False) -> int:
 
     recursive: with the mounts below it. Raises: OSError, also where the kernel is older than 5.2.
     """
-    here, path = ctypes.c_long(-100), ctypes.c_char_p(os.fsencode(place))
+    here = ctypes.c_long(-100)
+    path = ctypes.c_char_p(os.fsencode(place))
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC | (_AT_RECURSIVE if recursive else 0)
     fd: int = _libc.syscall(_SYS_OPEN_TREE, here, path, ctypes.c_long(flags))
     _check(fd, f"open_tree {place}")
@@ -163,7 +173,9 @@ def clone_mount(place: str, *, recursive: bool = False) -> int:
 
 def attach_mount(fd: int, place: str) -> None:
     """move_mount(2): attaches what `clone_mount` returned. Raises: OSError."""
-    here, path, flags = ctypes.c_long(-100), ctypes.c_char_p(os.fsencode(place)), _MOVE_MOUNT_F_EMPTY_PATH
+    here = ctypes.c_long(-100)
+    path = ctypes.c_char_p(os.fsencode(place))
+    flags = _MOVE_MOUNT_F_EMPTY_PATH
     arguments = ctypes.c_long(fd), ctypes.c_char_p(b""), here, path, ctypes.c_long(flags)
     _check(_libc.syscall(_SYS_MOVE_MOUNT, *arguments), f"move_mount {place}")
 
@@ -260,7 +272,8 @@ def change_mount(place: str, *, add: int = 0, clear: int = 0) -> None:
 
 
 def _set_attributes(place: str, add: int, clear: int, flags: int) -> bool:
-    attributes, path = struct.pack("QQQQ", add, clear, 0, 0), ctypes.c_char_p(os.fsencode(place))
+    attributes = struct.pack("QQQQ", add, clear, 0, 0)
+    path = ctypes.c_char_p(os.fsencode(place))
     arguments = ctypes.c_long(-100), path, flags, attributes, ctypes.c_size_t(32)
     return not _libc.syscall(_SYS_MOUNT_SETATTR, *arguments)
 
@@ -286,7 +299,8 @@ def set_capabilities(mask: int, *, is_ambient: bool = False) -> None:
     # Even root may lack some.
     _, low, _, _, high, _ = struct.unpack("<6I", _capabilities.raw)
     mask &= low | high << 32
-    low, high = mask & 0xFFFFFFFF, mask >> 32
+    low = mask & 0xFFFFFFFF
+    high = mask >> 32
     sets = struct.pack("<6I", low, low, low * is_ambient, high, high, high * is_ambient)
     _check(_libc.capset(header, sets), "capset")
     for capability in range(mask.bit_length() * is_ambient):
@@ -321,7 +335,8 @@ def filter_devices(group: int, program: bytes) -> None:
 
 def _number_of(name: str, numbers: dict[tuple[str, ...], tuple[int, int]]) -> int:
     # A 64-bit kernel may run a Python of 32 bits, which has other numbers.
-    machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
+    machine = os.uname().machine
+    is_wide = struct.calcsize("P") == 8
     for names, pair in numbers.items():
         if machine.startswith(names):
             return pair[is_wide]

@@ -86,7 +86,8 @@ def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
 
 
 def _set_options(mounted: _Mounted) -> None:
-    mount, opened = mounted.mount, mounted.opened
+    mount = mounted.mount
+    opened = mounted.opened
     if mount.is_bidirectional:
         propagation = syscalls.MS_SHARED
     else:
@@ -267,7 +268,8 @@ def _mirror(opened: str, directory: str, at: str) -> None:
     flags = syscalls.MS_NOSUID | syscalls.MS_NODEV
     syscalls.mount("orchestra", at, "tmpfs", flags, f"mode={mode:o},size=16m")
     for name in names:
-        source, target = f"{opened}/{name}", f"{at.rstrip('/')}/{name}"
+        source = f"{opened}/{name}"
+        target = f"{at.rstrip('/')}/{name}"
         try:
             found = os.lstat(source)
         except OSError:

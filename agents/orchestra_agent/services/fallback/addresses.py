@@ -111,7 +111,8 @@ class LoopbackAddresses:
         plan = Plan(self._host(assignment.low))
         for name, port in ports.items():
             own = Place(port.port, port.protocol or "TCP", plan.host)
-            error, pods = self._error(own), _local_endpoints_on(own, slices)
+            error = self._error(own)
+            pods = _local_endpoints_on(own, slices)
             if error == errno.EACCES:
                 assignment.ceded[name] = "only root may listen on it"
             elif (service.metadata.namespace, service.metadata.name) == MASTERS:

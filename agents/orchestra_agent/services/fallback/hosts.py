@@ -27,7 +27,8 @@ def wants_names(pod: core.Pod) -> bool:
 
 def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> list[Name]:
     """Returns the names of a headless Service and of its ready pods."""
-    meta, found = service.metadata, set()
+    meta = service.metadata
+    found = set()
     for endpoint in (each for slice_ in slices if slice_.addressType != "FQDN" for each in slice_.endpoints):
         if endpoint.addresses and is_ready(endpoint):
             found.add(Name(endpoint.addresses[0], meta.name, meta.namespace))

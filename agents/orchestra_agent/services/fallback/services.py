@@ -78,7 +78,8 @@ class LoopbackServices:
             kept = {key: Assignment(each.low, each.size) for key, each in kept.items()}
         self._block = Block(number)
         self._addresses = LoopbackAddresses(self._block.number, kept)
-        self._detours, self._zone = Detours(), ""
+        self._detours = Detours()
+        self._zone = ""
         self._plans: dict[Key, Plan] = {}
         self._headless: dict[Key, list[Name]] = {}
         self._without_room: dict[Key, None] = {}
@@ -124,17 +125,23 @@ class LoopbackServices:
     # -- routes ----------------------------------------------------------------------------------
 
     def _routes(self, key: Key) -> list[Route]:
-        service, slices = self._catalog.service(key), self._catalog.slices(key)
+        service = self._catalog.service(key)
+        slices = self._catalog.slices(key)
         self._plan(key, service)
-        names, routes, left_out, why_awake = [], [], False, ""
+        names = []
+        routes = []
+        left_out = False
+        why_awake = ""
         if service is not None:
             if service.spec.clusterIP == "None":
                 names = self._headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
             # Connections that are held must outlast the moment in which their port is left to the new pod.
             unserved = self._unserved(key) if self._catalog.wakes(key) else []
-            why_awake, served = self._why_awake(key, unserved), {place for place, _ in places}
-            places, offline = places + unserved, self._catalog.offline
+            why_awake = self._why_awake(key, unserved)
+            served = {place for place, _ in places}
+            places = places + unserved
+            offline = self._catalog.offline
             direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
@@ -165,13 +172,16 @@ class LoopbackServices:
 
     def _headless_names(self, key: Key, listed: list[Name]) -> list[Name]:
         """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""
-        if (plan := self._plans.get(key)) and len({each.address for each in listed}) == 1:
+        plan = self._plans.get(key)
+        if plan and len({each.address for each in listed}) == 1:
             return [each._replace(address=plan.host) for each in listed if each.name != key[1]]
         near = (each for each in listed if self._detours.node_of(each.address) is None)
         return [each for each in near if not netns.node.hides(each.address)]
 
     def _plan(self, key: Key, service: core.Service | None) -> None:
-        before, plan, room = self._plans.pop(key, None), None, self._addresses.room
+        before = self._plans.pop(key, None)
+        plan = None
+        room = self._addresses.room
         self._without_room.pop(key, None)
         if service is None or not _needs_address(service, self._catalog.slices(key)):
             self._addresses.release(key)
@@ -193,7 +203,8 @@ class LoopbackServices:
 
     def _say(self, key: Key, kind: str, reason: str, message: str) -> None:
         """Records an event, unless it repeats the last one. An empty `message` only forgets the last one."""
-        before, service = self._said.pop((key, reason), ""), self._catalog.service(key)
+        before = self._said.pop((key, reason), "")
+        service = self._catalog.service(key)
         if message and service is not None:
             self._said[key, reason] = message
             if message != before:

@@ -41,7 +41,8 @@ class Fallback:
         self._pods = pods
         self._record = record
         self._save = save
-        self._stored, self._idle = b"", True
+        self._stored = b""
+        self._idle = True
         self._domain = ""
         self._services: LoopbackServices | None = None
         self._files: HostsFiles | None = None
@@ -49,7 +50,8 @@ class Fallback:
 
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Takes what the previous agent has saved. Call it before `turn_on`."""
-        self._stored, self._idle = stored, idle
+        self._stored = stored
+        self._idle = idle
 
     def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
         """Starts the fallback, or tells a running one of changes. The caller must then `sync` the proxy."""
@@ -57,7 +59,8 @@ class Fallback:
         from orchestra_agent.services.fallback.services import LoopbackServices
 
         if self._services is None:
-            name, seed = self._settings.name, os.fsencode(self._settings.data_dir.absolute())
+            name = self._settings.name
+            seed = os.fsencode(self._settings.data_dir.absolute())
             try:
                 self._services = LoopbackServices(
                     self._proxy,

@@ -23,7 +23,8 @@ class Frames:
     """One end of the conversation between a sender and a receiver. Its methods block."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
 
     def send(self, **fields: Any) -> None:
         """Sends a frame with these fields. It may wait in a buffer until a frame with `end` is sent."""

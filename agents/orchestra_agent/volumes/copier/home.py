@@ -38,8 +38,10 @@ class Home:
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
-        self._path, self.room = path, Room(path, thresholds)
-        self.draft, self._next = path / "draft", path / "next-copy"
+        self._path = path
+        self.room = Room(path, thresholds)
+        self.draft = path / "draft"
+        self._next = path / "next-copy"
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
@@ -66,7 +68,8 @@ class Home:
 
     def existing(self, name: str) -> Path:
         """Returns the path of a folder that a command names, and fails if the folder is missing."""
-        if not (path := self.folder(name)).is_dir():
+        path = self.folder(name)
+        if not path.is_dir():
             raise OrchestraError(f"{path} is missing")
         return path
 
@@ -100,7 +103,8 @@ class Home:
 
     def _settle(self) -> None:
         if self._next.exists():
-            if (copy := self.folder(COPY_FOLDER)).exists():
+            copy = self.folder(COPY_FOLDER)
+            if copy.exists():
                 self._rename(copy, self.draft)
             self._rename(self._next, copy)
 
@@ -109,7 +113,8 @@ class Home:
 
         Returns whether there was data before, which is then in the folder `aside`.
         """
-        note, copy = self._path / "installed", self.folder(source)
+        note = self._path / "installed"
+        copy = self.folder(source)
         if copy.exists() or not note.exists() or note.read_text() != task:
             self.existing(source)
             with opened(note, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
@@ -121,7 +126,8 @@ class Home:
 
     def retire(self, name: str) -> bool:
         """Renames the data folder to `name`. Returns whether a folder of that name now exists."""
-        if (data := self.folder(DATA_FOLDER)).exists():
+        data = self.folder(DATA_FOLDER)
+        if data.exists():
             self._rename(data, self.folder(name))
         return self.folder(name).exists()
 

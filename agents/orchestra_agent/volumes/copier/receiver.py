@@ -60,7 +60,8 @@ def receive_tree(frames: Frames, root: Path, hashes: Path, room: Room) -> str:
 
 
 def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tree.Tree, dict[str, bytes]]:
-    entries, hashes = {}, {}
+    entries = {}
+    hashes = {}
     for found in tree.walk(root):
         entry = entries[found.entry.path] = found.entry
         if not entry.size:
@@ -78,8 +79,11 @@ class _Writer:
     """Applies the sender's frames to the directory."""
 
     def __init__(self, root: Path, entries: tree.Tree, room: Room) -> None:
-        self._root, self._entries, self._room = root, entries, room
-        self._file, self._current = -1, Entry()
+        self._root = root
+        self._entries = entries
+        self._room = room
+        self._file = -1
+        self._current = Entry()
         # The paths that were written to. Writing changes their attributes, so `finish` sets those.
         self.touched: set[bytes] = set()
 
@@ -166,7 +170,8 @@ class _Writer:
         self.touched.add(entry.path)
 
     def _write(self, block: Block) -> None:
-        offset, data = block.offset, block.data
+        offset = block.offset
+        data = block.data
         if self._file < 0 or not 0 <= offset <= self._current.size - max(1, len(data)):
             raise OrchestraError("the other node has sent a block that belongs to no file")
         if not data:
@@ -177,13 +182,15 @@ class _Writer:
             self._room.check(len(data))
         while data:
             written = os.pwrite(self._file, data, offset)
-            offset, data = offset + written, data[written:]
+            offset = offset + written
+            data = data[written:]
 
     def finish(self, *, sync_all: bool) -> None:
         """Sets owners, modes and times, and waits for the disk."""
         sync_all |= len(self.touched) > _FSYNCS_MAX
         for found in tree.walk(self._root) if self.touched else ():
-            path, mode = found.entry.path, found.entry.mode
+            path = found.entry.path
+            mode = found.entry.mode
             if path in self.touched:
                 with tree.naming(path):
                     _set_attributes(found, self._entries[path])

@@ -62,7 +62,9 @@ class _Sender:
 
     def __init__(self, frames: Frames, root: Path, known: dict[str, bytes]) -> None:
         # `known` has the hashes of the settled files, by their `Found.version`.
-        self._frames, self._root, self.known = frames, root, known
+        self._frames = frames
+        self._root = root
+        self.known = known
         self._trusts_times = not _is_in_memory(root)
         self._versions: list[str] = []
         self._all_settled = False
@@ -89,7 +91,8 @@ class _Sender:
         """Counts the bytes that a copy takes, in which zeros are holes."""
         count = 0
         for found in tree.walk(self._root):
-            if (size := found.entry.size) and (hashes := self.known.get(found.version)) is not None:
+            size = found.entry.size
+            if size and (hashes := self.known.get(found.version)) is not None:
                 count += min(size, len(hashes) // HASH.size * tree.BLOCK_BYTES)
             elif size:
                 with tree.naming(found.entry.path):
@@ -106,8 +109,11 @@ class _Sender:
 
     def round(self) -> int:
         """Sends every difference once. Returns how many bytes of blocks it has sent."""
-        before, ours, known = self.sent, {}, {}
-        self._versions, self._all_settled = [], True
+        before = self.sent
+        ours = {}
+        known = {}
+        self._versions = []
+        self._all_settled = True
         for found in tree.walk(self._root):
             entry = found.entry
             settled = self._trusts_times and found.status.st_ctime_ns < time.time_ns() - SETTLED_NS
@@ -126,12 +132,14 @@ class _Sender:
             parent = ours.get(os.path.dirname(path))
             if parent is not None and stat.S_ISDIR(parent.mode):
                 self._frames.send(remove=path)
-        self.theirs, self.known = ours, known
+        self.theirs = ours
+        self.known = known
         return self.sent - before
 
     def _send(self, found: Found) -> None:
         """Sends what the receiver lacks of one entry, and fills in the entry's hashes."""
-        entry, old = found.entry, self.theirs.get(found.entry.path)
+        entry = found.entry
+        old = self.theirs.get(found.entry.path)
         # A hard link is always sent: its first name may be a new file.
         if old is None or entry.same_as or _shape(old) != _shape(entry):
             self._frames.send(create=entry)
@@ -147,7 +155,8 @@ class _Sender:
     def _send_blocks(self, found: Found, old_hashes: bytes) -> bytes:
         if not found.entry.size:
             return b""
-        old, hashes = dict(HASH.iter_unpack(old_hashes)), bytearray()
+        old = dict(HASH.iter_unpack(old_hashes))
+        hashes = bytearray()
         for offset, digest, data in tree.blocks(found):
             hashes += HASH.pack(offset, digest)
             if old.pop(offset, None) != digest:

@@ -118,7 +118,8 @@ def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
 
 
 def _look_at(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Found:
-    status, first = os.fstat(fd), path
+    status = os.fstat(fd)
+    first = path
     if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
         first = linked.setdefault((status.st_dev, status.st_ino), path)
     entry = _entry(fd, path, status) if first == path else Entry(path=path, same_as=first)
@@ -172,7 +173,8 @@ def attributes_of(handle: str) -> list[Attribute]:
 def blocks(found: Found) -> Iterator[tuple[int, bytes, bytes]]:
     """The offset, hash and data of each block of a file that is not all zeros. Holes cost nothing."""
     quietly = os.O_NOATIME if os.geteuid() in (0, found.status.st_uid) else 0
-    offset, size = 0, found.entry.size
+    offset = 0
+    size = found.entry.size
     with opened(found.handle, os.O_RDONLY | quietly) as fd:
         while offset < size and (offset := _next_data(fd, offset, size)) < size:
             length = min(BLOCK_BYTES, size - offset)
@@ -214,7 +216,8 @@ def _with_common_date(entry: Entry) -> Entry:
         return entry
     near = Entry()
     near.CopyFrom(entry)
-    near.mtime_far_seconds, near.mtime_ns = 0, _NS_MAX if entry.mtime_far_seconds > 0 else _EARLIEST_NS
+    near.mtime_far_seconds = 0
+    near.mtime_ns = _NS_MAX if entry.mtime_far_seconds > 0 else _EARLIEST_NS
     return near
 
 

@@ -153,7 +153,9 @@ def trailers_block(code: Code, details: str, metadata: Metadata) -> bytes:
         others = to_fields(metadata)
     except ValueError as error:
         # The call has to end all the same.
-        code, details, others = Code.INTERNAL, f"metadata that HTTP cannot carry: {error}", []
+        code = Code.INTERNAL
+        details = f"metadata that HTTP cannot carry: {error}"
+        others = []
     fields = [(b"grpc-status", b"%d" % code.value)]
     if details:
         fields.append((b"grpc-message", encode_message(details)))

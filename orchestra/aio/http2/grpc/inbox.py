@@ -88,7 +88,8 @@ class Inbox:
                 self._account(size)
                 return
             data = self._complete(data)
-        at, end = 0, len(data)
+        at = 0
+        end = len(data)
         while end - at >= PREFIX_BYTES:
             flag, length = PREFIX.unpack_from(data, at)
             if flag or length > self._bytes_max or not self._left:

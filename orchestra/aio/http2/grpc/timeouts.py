@@ -26,7 +26,8 @@ def encode_timeout(seconds: float) -> bytes:
 
 def decode_timeout(value: bytes) -> float:
     """Seconds. Raises: ValueError."""
-    digits, unit = value[:-1], value[-1:]
+    digits = value[:-1]
+    unit = value[-1:]
     if not digits.isdigit() or len(digits) > _DIGITS_MAX or unit not in _UNITS_NS:
         raise ValueError(f"{value!r} is not a timeout")
     return int(digits) * _UNITS_NS[unit] / NS_PER_SECOND

@@ -74,7 +74,10 @@ class Decoder:
 
     def _decode(self, block: bytes) -> tuple[Fields, bool]:
         fields: list[Field] = []
-        at, end, size, count = 0, len(block), 0, 0
+        at = 0
+        end = len(block)
+        size = 0
+        count = 0
         resizes = 0
         changed = False
         while at < end:

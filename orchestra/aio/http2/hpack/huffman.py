@@ -59,7 +59,8 @@ class _Tree:
 
     def step(self, node: int, bits: int) -> _Step:
         """Follows four bits, and remembers where they lead."""
-        at, symbol = node, b""
+        at = node
+        symbol = b""
         for shift in (3, 2, 1, 0):
             at = self._children[at][bits >> shift & 1]
             if at < 0:
@@ -78,7 +79,8 @@ def decode(data: bytes) -> bytes:
     global _tree  # noqa: PLW0603 - made when the first such string arrives
     if _tree is None:
         _tree = _Tree()
-    steps, missing = _tree.steps, _tree.step
+    steps = _tree.steps
+    missing = _tree.step
     node = 0
     symbols: list[bytes] = []
     for byte in data:

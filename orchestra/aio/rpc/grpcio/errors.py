@@ -49,11 +49,13 @@ _CAUSES: Final = (
 
 def call_error(error: grpc.aio.AioRpcError) -> CallError:
     """The CallError for a failed call."""
-    code, details = CODES[error.code()], error.details() or ""
+    code = CODES[error.code()]
+    details = error.details() or ""
     trailing = metadata_of(error.trailing_metadata())
     sent = True
     if code is Code.INTERNAL and details == _INTERRUPTED:
-        code, details = Code.UNAVAILABLE, causes.CLOSED
+        code = Code.UNAVAILABLE
+        details = causes.CLOSED
     elif code is Code.UNAVAILABLE and not trailing:
         sent = not details.lower().startswith(_UNSENT)
         details = plain_cause(details)

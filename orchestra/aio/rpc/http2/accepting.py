@@ -233,7 +233,8 @@ class Arrival(asyncio.Protocol):
 
     def begin(self, data: bytes) -> None:
         """Hands the connection and its first bytes to its protocol, or takes the next step of a handshake."""
-        transport, acceptor = self._transport, self._acceptor
+        transport = self._transport
+        acceptor = self._acceptor
         if transport.is_closing():
             return
         transport.resume_reading()

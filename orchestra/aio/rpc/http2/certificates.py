@@ -156,7 +156,8 @@ def authority_of(connection: Any) -> bytes | None:
     """The trusted certificate that the other end's leads to, as DER. connection: an ssl.SSLObject."""
     if connection.version() != "TLSv1.2" or not (certificate := connection.getpeercert(binary_form=True)):
         return _end_of_chain(connection)
-    known, key = _verified.setdefault(connection.context, {}), hashlib.sha256(certificate).digest()
+    known = _verified.setdefault(connection.context, {})
+    key = hashlib.sha256(certificate).digest()
     before = known.pop(key, None)
     if authority := _end_of_chain(connection) or before:
         known[key] = authority

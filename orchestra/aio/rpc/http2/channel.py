@@ -144,7 +144,8 @@ class Http2Channel:
             return
         error = task.exception()
         if error is None:
-            self._link, self._failed = task.result(), None
+            self._link = task.result()
+            self._failed = None
             self._backoff.reset()
         elif isinstance(error, CallError):
             self._failed = error

@@ -104,14 +104,16 @@ class ClientCall:
         link.when_free(self._send)
 
     def _send(self) -> None:
-        link, request = self._link, self._request
+        link = self._link
+        request = self._request
         assert link is not None
         if self._code is not None:
             return
         if not link.takes_calls:
             self.end(Code.UNAVAILABLE, causes.CLOSED, sent=False)
             return
-        method, self._request = self._method, None
+        method = self._method
+        self._request = None
         block = method.head
         if self._timeout is not None or self._metadata:
             try:

@@ -53,7 +53,8 @@ class ClientConnection(Link):
         It pings even while it hears the server: a way may carry in one direction only.
         """
         while self.transport is not None:
-            now, keepalive = self.loop.time(), self.keepalive
+            now = self.loop.time()
+            keepalive = self.keepalive
             if self._asked_at is None:
                 self._asked_at = now
                 self.http2.control.ping(_SIGN)

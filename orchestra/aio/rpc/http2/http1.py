@@ -167,7 +167,8 @@ class _Request(Request):
             self._inner = self._inner.clone(headers=headers)
         if not socket.can_prepare(self._inner).ok:
             raise CannotUpgrade("the request is no valid handshake of a WebSocket")
-        self.has_begun, self._response = True, socket
+        self.has_begun = True
+        self._response = socket
         await socket.prepare(self._inner)
         return _WebSocket(socket)
 

@@ -167,7 +167,8 @@ class Link(asyncio.Protocol):
     def flush(self) -> None:
         """Writes the output."""
         self._flushing = False
-        transport, sender = self.transport, self.sender
+        transport = self.transport
+        sender = self.sender
         if transport is not None:
             # Data that waits for its turn follows while the transport does not pause.
             while data := sender.take_output():
@@ -203,7 +204,8 @@ class Link(asyncio.Protocol):
         if self.transport is None:
             return
         keepalive = self.keepalive
-        interval, timeout = keepalive.interval_ms / 1000, keepalive.timeout_ms / 1000
+        interval = keepalive.interval_ms / 1000
+        timeout = keepalive.timeout_ms / 1000
         may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
         wait = interval - (now - self._heard_at)
         if self._pinged_at is not None and self._heard_at >= self._pinged_at:
@@ -212,7 +214,8 @@ class Link(asyncio.Protocol):
             self._pinged_at = None
             wait = max(wait, interval / 4)
         elif self._pinged_at is None:
-            self._pinged_at, self._overdue = now, False
+            self._pinged_at = now
+            self._overdue = False
             self.http2.control.ping(_PING)
             self.flush()
             wait = min(interval, timeout)

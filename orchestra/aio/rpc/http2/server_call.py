@@ -224,7 +224,8 @@ class ServerCall:
         self._sent_all()
 
     def _sent_all(self) -> None:
-        connection, stream = self.connection, self.stream
+        connection = self.connection
+        stream = self.stream
         if not stream.remote_ended:
             # The caller need not send the rest. Source: RFC 9113 §8.1.
             connection.sender.reset_when_sent(stream, ErrorCode.NO_ERROR)

@@ -48,7 +48,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._http1 = http1
         self._settled: Callable[[str], None] | None = settled
         self._server_side = server_name is None
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, server_name)
         self._raw: Any = None
         self._handshake_bytes = self._unasked_bytes = 0
@@ -150,7 +151,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _decrypt(self) -> None:
         """Passes on what has arrived."""
-        incoming, tls = self._incoming, self._tls
+        incoming = self._incoming
+        tls = self._tls
         parts: list[bytes] = []
         ended = False
         try:
@@ -189,12 +191,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Encrypts and sends."""
         if not self._is_open or not data:
             return
-        write, size = self._tls.write, self._record_bytes
+        write = self._tls.write
+        size = self._record_bytes
         if len(data) <= size:
             write(data)
             self._flush()
             return
-        view, records = memoryview(data), []
+        view = memoryview(data)
+        records = []
         # Each record leaves OpenSSL's buffer at once, which so stays small.
         for at in range(0, len(data), size):
             write(view[at : at + size])

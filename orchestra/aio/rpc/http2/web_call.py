@@ -93,7 +93,8 @@ class WebCall(Request):
             self.task = None
 
     def _finish(self, reply: Reply | None) -> None:
-        sender, stream = self._link.sender, self._stream
+        sender = self._link.sender
+        stream = self._stream
         if reply is None:
             sender.send_data(stream, b"", end=True)
         else:

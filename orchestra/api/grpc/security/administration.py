@@ -83,7 +83,8 @@ class AccessService:
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
         await self._records.ready()
-        holder, revoke = request.WhichOneof("holder"), self._credentials.revoke
+        holder = request.WhichOneof("holder")
+        revoke = self._credentials.revoke
         if holder is None:
             raise BadRequest("the request names no token, user, node or master")
         name = getattr(request, holder)
@@ -215,14 +216,16 @@ class AccessService:
 
     async def JoinMaster(self, request: JoinRequest, context: Context) -> Trust:
         await self._records.ready()
-        name, key = request.name, request.public_key
+        name = request.name
+        key = request.public_key
         load_public(key)
         with joining(self._gate, name, context) as token:
             if self._members is not None:
                 self._members.check_reachable()
                 if any(each.name == name and each.started for each in self._members.listed().members):
                     raise AlreadyExists(f"the cluster already has a master named {name}")
-            if (before := self._keys.trust.masters.get(name)) is None or before.public_key != key:
+            before = self._keys.trust.masters.get(name)
+            if before is None or before.public_key != key:
                 await self._credentials.use(token)
 
             def add(trust: Trust, keyring: Keyring) -> None:

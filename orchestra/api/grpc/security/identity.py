@@ -70,7 +70,8 @@ class IdentityService:
         return self._keys.certificate(node_user(request.name).name, request.public_key)
 
     async def Renew(self, request: pb.RenewRequest, context: Context) -> AsyncGenerator[pb.Certificate, None]:
-        keys, caller = self._keys, CALLER.get()
+        keys = self._keys
+        caller = CALLER.get()
         await keys.until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # A master that is behind would hand out what the caller has replaced.
         await self._gate.records.catch_up()
@@ -84,7 +85,9 @@ class IdentityService:
         yield keys.certificate(caller.user.name, credential.public_key)
 
     async def CreateToken(self, request: pb.TokenRequest, context: Context) -> pb.TokenResponse:
-        caller, namespace, name = CALLER.get(), request.namespace, request.service_account
+        caller = CALLER.get()
+        namespace = request.namespace
+        name = request.service_account
         node = caller.user.node
         if not node or not request.pod:
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
@@ -166,8 +169,12 @@ def _has_default_token(pod: ApiObject, account: ApiObject) -> bool:
 
 def _as_in_kubernetes(request: pb.TokenRequest, seconds: int, pod: ApiObject) -> authentication.TokenRequest:
     made = authentication.TokenRequest()
-    made.spec.audiences[:], made.spec.expirationSeconds = request.audiences, seconds
+    made.spec.audiences[:] = request.audiences
+    made.spec.expirationSeconds = seconds
     if pod is not None:
         bound = made.spec.boundObjectRef
-        bound.apiVersion, bound.kind, bound.name, bound.uid = "v1", POD.kind, request.pod, pod.metadata.uid
+        bound.apiVersion = "v1"
+        bound.kind = POD.kind
+        bound.name = request.pod
+        bound.uid = pod.metadata.uid
     return made

@@ -28,7 +28,8 @@ class ReviewsService:
         return await self._decision(CALLER.get().user, request)
 
     async def ReviewAccess(self, request: pb.ReviewAccessRequest, context: Context) -> pb.CanIResponse:
-        user, action = reviewed_user(request.user.name, request.user.groups), request.action
+        user = reviewed_user(request.user.name, request.user.groups)
+        action = request.action
         if not action.verb or bool(action.resource) == bool(action.path):
             raise BadRequest("a review names a verb, and either a resource or a path")
         if request.local and (action.path or not action.namespace):

@@ -47,7 +47,8 @@ class Line:
 
     async def read(self) -> bytes:
         """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
-        if not (data := await self._inbox.read()) and self._failure is not None:
+        data = await self._inbox.read()
+        if not data and self._failure is not None:
             raise self._failure
         return data
 

@@ -59,7 +59,8 @@ class Link:
 
         Raises: ApiError, OSError, h11.ProtocolError.
         """
-        http, headers = self._http, [("host", host), *sending.headers]
+        http = self._http
+        headers = [("host", host), *sending.headers]
         if sending.more is not None:
             if not any(name == "content-length" for name, _ in headers):
                 headers.append(("transfer-encoding", "chunked"))
@@ -118,7 +119,9 @@ class Link:
         return bytes(body)
 
     async def _pieces(self, limit: int) -> AsyncGenerator[bytes, None]:
-        found, received, unpacked = dict(self.headers), 0, 0
+        found = dict(self.headers)
+        received = 0
+        unpacked = 0
         packing = PACKED.get(found.get("content-encoding", "").lower())
         unpacker = zlib.decompressobj(packing) if packing else None
 

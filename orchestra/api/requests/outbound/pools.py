@@ -108,7 +108,8 @@ class Pools:
         self, server: Server, target: str, headers: Headers, seconds: float
     ) -> AsyncGenerator[bytes, None]:
         """Yields the lines of a streamed answer, as Transport.lines says."""
-        until, held = asyncio.get_running_loop().time() + seconds, bytearray()
+        until = asyncio.get_running_loop().time() + seconds
+        held = bytearray()
         async with self.exchange(server, Sending("GET", target, headers), seconds, is_stream=True) as link:
             try:
                 if link.status != 200:
@@ -121,7 +122,8 @@ class Pools:
                             return
                     *ends, rest = data.split(b"\n")
                     for end in ends:
-                        if (line := bytes(held) + end).strip():
+                        line = bytes(held) + end
+                        if line.strip():
                             yield line
                         held.clear()
                     held += rest
@@ -144,7 +146,8 @@ class Pools:
         if is_stream and pool.streams.locked():
             why = f"this master already passes on {STREAMS_MAX} watches and streams to {server.host}"
             raise TooManyRequests(why, retry_after_ms=1000)
-        link, delays = None, list[RemoteError]()
+        link = None
+        delays = list[RemoteError]()
         pool.users += 1
         try:
             turn = pool.streams if is_stream else pool.calls
@@ -184,14 +187,16 @@ class Pools:
         self, pool: "_Pool", sending: Sending, delays: list[RemoteError], uses: AsyncExitStack
     ) -> Link:
         """Sends a request until a response begins. `delays` holds the reason while it waits for a way."""
-        server, idle_seconds = pool.server, IDLE_SECONDS if sending.is_repeatable else _FRESH_SECONDS
+        server = pool.server
+        idle_seconds = IDLE_SECONDS if sending.is_repeatable else _FRESH_SECONDS
         is_in_use = False
         while True:
             try:
                 if not pool.knows_places():
                     await self._find_places(pool)
                 if pool.wakes and server.service and not is_in_use and not IS_ROUTINE.get():
-                    delays[:], is_in_use = (_not_awake(server),), True
+                    delays[:] = (_not_awake(server),)
+                    is_in_use = True
                     await uses.enter_async_context(
                         in_use(self._pod_streams, *server.service, self._leader_changed)
                     )
@@ -218,7 +223,8 @@ class Pools:
 
     async def _link(self, pool: "_Pool", idle_seconds: float) -> Link:
         """Returns a connection to the place whose turn it is, or else to the next one that takes it."""
-        known, places = pool.places, pool.in_turn()
+        known = pool.places
+        places = pool.in_turn()
         if not places:
             raise _not_awake(pool.server)
         if (link := pool.take(places[0], idle_seconds)) is not None:
@@ -318,14 +324,16 @@ class _Pool:
         return False
 
     def set_places(self, places: list[Place]) -> None:
-        self.places, known = places, set(places)
+        self.places = places
+        known = set(places)
         self._shunned_until = {each: at for each, at in self._shunned_until.items() if each in known}
         for link in [each for each in self.idle if each.place not in known]:
             self.drop(link)
 
     def in_turn(self) -> list[Place]:
         """Returns the places in the order in which the next call tries them."""
-        now, self._turn = self._loop.time(), self._turn + 1
+        now = self._loop.time()
+        self._turn = self._turn + 1
         shunned = [each for each, until in self._shunned_until.items() if until > now]
         good = [each for each in self.places if each not in shunned] if shunned else self.places
         at = self._turn % (len(good) or 1)

@@ -50,7 +50,8 @@ class Documents:
         self.has_v3 = False
         self.v2: Foreign | None = None
         self.v2_digest = b""
-        self.has_resources, self.has_openapi = asyncio.Event(), asyncio.Event()
+        self.has_resources = asyncio.Event()
+        self.has_openapi = asyncio.Event()
         self._objects = objects
         self._v2_tag = ""
         self._has_warned = False
@@ -123,9 +124,12 @@ class Documents:
     async def _fetch_v2(self) -> None:
         answer = await self._get("/openapi/v2", _OPENAPI_BYTES_MAX, self._v2_tag, also=(304, 404))
         if answer.status == 404:
-            self.v2, self.v2_digest, self._v2_tag = None, b"", ""
+            self.v2 = None
+            self.v2_digest = b""
+            self._v2_tag = ""
         elif answer.status == 200 and (digest := hashlib.sha256(answer.body).digest()) != self.v2_digest:
-            spec, foreign = self.service.spec, await load("orchestra.api.rest.openapi.foreign")
+            spec = self.service.spec
+            foreign = await load("orchestra.api.rest.openapi.foreign")
             self.v2 = await asyncio.to_thread(foreign.read_foreign, answer.body, spec.group, spec.version)
             self.v2_digest, self._v2_tag = digest, dict(answer.headers).get("etag", "")
 

@@ -24,7 +24,8 @@ _REDIRECTED: Final = "the backend attempted to redirect this request, which is n
 
 async def pass_on(call: Call, pools: Pools, service: ApiObject, *, is_stream: bool) -> None:
     """Streams the server's response to the client. Raises: ApiError, and ConnectionError if it breaks off."""
-    request, sending = call.request, await _sending(call)
+    request = call.request
+    sending = await _sending(call)
     # The server may hang, or call the API itself.
     ACCOUNT.get().stand_aside()
     try:
@@ -54,12 +55,14 @@ def identity_headers(user: User) -> Headers:
 
 
 async def _sending(call: Call) -> Sending:
-    request, target = call.request, call.target
+    request = call.request
+    target = call.target
     path = request.target.partition("?")[0]
     if {".", ".."} & set(unquote(path).split("/")):
         # The server might resolve them to another path than the one whose rights were checked.
         raise BadRequest('a path may not have the segments "." and ".."')
-    length, upgrade = request.header("content-length"), request.header("upgrade")
+    length = request.header("content-length")
+    upgrade = request.header("upgrade")
     body = b"" if upgrade else await request.read()
     is_whole = not body or (length.isdecimal() and len(length) < 10 and int(length) <= _WHOLE_BYTES)
     while body and is_whole and (more := await request.read()):

@@ -57,7 +57,8 @@ class Aggregator:
         if is_built_in(name) or "." in version or not _NAME.fullmatch(name):
             return None
         if is_served:
-            if (now := asyncio.get_running_loop().time()) - self._recent_at >= _RECENT_SECONDS:
+            now = asyncio.get_running_loop().time()
+            if now - self._recent_at >= _RECENT_SECONDS:
                 self._recent_at = now
                 await self.services()
             if name not in self._recent:
@@ -70,7 +71,8 @@ class Aggregator:
 
     def route(self, call: Call, service: ApiObject, own: Handler) -> Route:
         """Returns the route of a request that is passed on. `own` is what the master would answer it with."""
-        target, own_route = call.target, getattr(call, "route", None)
+        target = call.target
+        own_route = getattr(call, "route", None)
 
         async def answer(call: Call) -> Reply | None:
             if own_route is not None:

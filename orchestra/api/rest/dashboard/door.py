@@ -52,7 +52,8 @@ class Dashboard:
         """A POST trades the code in its Authorization header for a token, and a DELETE ends that one."""
         if request.method not in ("POST", "DELETE"):
             raise NotSupported("a session is begun with POST and ended with DELETE")
-        origin, shown = request.origin, WebContext(request).token
+        origin = request.origin
+        shown = WebContext(request).token
         if self._gate.keys.is_secure and not (origin.has_tls or (origin.socket and is_local(origin.socket))):
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"

@@ -13,7 +13,8 @@ from orchestra.store.objects import ObjectStore
 
 def add_monitoring(routes: Routes, objects: ObjectStore, usage: Usage, pod_streams: PodStreams) -> None:
     """Adds the routes that show the agents' measurements."""
-    api, version = UsageApi(usage, objects.clock), "metrics.k8s.io/v1beta1"
+    api = UsageApi(usage, objects.clock)
+    version = "metrics.k8s.io/v1beta1"
     kubelet = {ANY_VERB: reviewed(objects, Kubelet(objects, usage, pod_streams).answer)}
     routes.add(
         Route(

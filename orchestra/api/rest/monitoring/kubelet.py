@@ -44,7 +44,8 @@ class Kubelet:
 
     async def answer(self, call: Call) -> Reply | None:
         """Answers with a page, or passes the request on if it names another port than the kubelet's."""
-        target, page = parse_target(call.target.name), call.target.rest.strip("/")
+        target = parse_target(call.target.name)
+        page = call.target.rest.strip("/")
         node = cast(core.Node, await self._objects.get(NODE, "", target.name))
         if target.port not in ("", _KUBELET_PORT):
             if not target.number:
@@ -82,5 +83,6 @@ class Kubelet:
 
 
 async def _send_pods(call: Call, encoded: Sequence[bytes]) -> Reply | None:
-    form, type_ = call.format(), formats.Type("v1", "Pod", core.Pod)
+    form = call.format()
+    type_ = formats.Type("v1", "Pod", core.Pod)
     return await call.send(form.media, formats.many(form, type_, meta.ListMeta(), lambda: encoded))

@@ -24,7 +24,8 @@ _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 async def answer(call: Call, pod_streams: PodStreams) -> Reply | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError."""
-    request, rest = call.request, call.target.rest
+    request = call.request
+    rest = call.target.rest
     path = unquote_to_bytes(rest.lstrip("/").removeprefix("logs").encode("latin-1", "replace"))
     if len(path) > _PATH_BYTES_MAX:
         raise BadRequest(f"the path of a node's log can have at most {_PATH_BYTES_MAX} bytes")

@@ -52,7 +52,8 @@ class UsageApi:
         )
         rows: list[Row] = []
         for pod in sorted((await self._usage.Pods(asked)).pods, key=lambda pod: (pod.namespace, pod.name)):
-            shown, total = PodMetrics(**self._shared(pod, pod.namespace)), metrics.Usage()
+            shown = PodMetrics(**self._shared(pod, pod.namespace))
+            total = metrics.Usage()
             for each in pod.containers:
                 shown.containers.append(ContainerMetrics(name=each.name, usage=_amounts(each.usage)))
                 total.cpu_millis += each.usage.cpu_millis
@@ -81,7 +82,8 @@ def _amounts(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 
 
 async def _show(call: Call, rows: Sequence[Row]) -> Reply | None:
-    form, target = call.format(formats.TABLE), call.target
+    form = call.format(formats.TABLE)
+    target = call.target
     if target.name and not rows:
         raise not_found(
             f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/")

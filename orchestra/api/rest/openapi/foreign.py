@@ -84,7 +84,8 @@ class _Reader:
 
     def _count(self, nodes: int = 1) -> bool:
         """Returns whether the current definition or path has room for more. Raises: ValueError."""
-        self._nodes, self._all_nodes = self._nodes + nodes, self._all_nodes + nodes
+        self._nodes = self._nodes + nodes
+        self._all_nodes = self._all_nodes + nodes
         if self._all_nodes > _ALL_NODES_MAX:
             raise ValueError(f"its OpenAPI document has more than {_ALL_NODES_MAX} parts")
         return self._nodes <= _NODES_MAX
@@ -95,7 +96,8 @@ class _Reader:
         return found if "kind" in found and self._api.items() <= found.items() else None
 
     def definition(self, name: str) -> Json:
-        self._nodes, source = 0, self._definitions[name]
+        self._nodes = 0
+        source = self._definitions[name]
         made = self._schema(source, 0)
         # A definition that is only a reference may lead to itself.
         made.pop("$ref", None)
@@ -104,7 +106,8 @@ class _Reader:
 
     def _schema(self, source: object, depth: int) -> Json:
         made = _texts(source, *_SCHEMA_TEXTS)
-        properties, type_ = dict(_members(source, "properties")), _get(source, "type", str)
+        properties = dict(_members(source, "properties"))
+        type_ = _get(source, "type", str)
         if depth > _DEPTH_MAX or not self._count(1 + len(properties)):
             return made
         made |= _lists(source, "x-kubernetes-list-map-keys")

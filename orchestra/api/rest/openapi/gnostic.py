@@ -101,7 +101,8 @@ def _schema_in_steps(value: Json) -> Steps:
         if key not in ("enum", "required", "properties"):
             parts.append(_SCHEMA({key: inner}))
             continue
-        is_named, encoded = key == "properties", []
+        is_named = key == "properties"
+        encoded = []
         items = list(inner.items()) if is_named else inner
         for at in range(0, len(items), ITEMS_PER_STEP):
             if at:

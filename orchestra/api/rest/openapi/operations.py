@@ -121,7 +121,8 @@ def _places(route: Route, verbs: Sequence[str], subject: str) -> Iterator[tuple[
 
 
 def _operation(route: Route, name: str, subject: str, definitions: Definitions) -> Json:
-    verb, major = _VERBS[name], definitions.major
+    verb = _VERBS[name]
+    major = definitions.major
     group, _, version = route.api_version.rpartition("/")
     group = (group or "core").removesuffix(".k8s.io").title().replace(".", "").replace("-", "")
     is_connection = route.message is None and route.kind.endswith("Options")
@@ -140,7 +141,8 @@ def _operation(route: Route, name: str, subject: str, definitions: Definitions) 
     forms, patches = (_CUSTOM_MEDIA, _CUSTOM_PATCHES) if route.is_custom else (_MEDIA, _PATCHES)
     parameters = [_parameter(each, False, major) for each in verb.parameters]
     if verb.method != "get":
-        is_required, media = verb.method != "delete", patches if name == "patch" else forms
+        is_required = verb.method != "delete"
+        media = patches if name == "patch" else forms
         body = _body(route, name, definitions)
         if major == 3:
             content = {each: {"schema": body} for each in media}

@@ -73,7 +73,8 @@ class OpenApi:
         self._documents: OrderedDict[str, tuple[Hashable, _Packed]] = OrderedDict()
         # By kind, which is None for all built-in ones; then by media type and form.
         self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
-        self._making_v2, self._making_v3 = asyncio.Lock(), asyncio.Lock()
+        self._making_v2 = asyncio.Lock()
+        self._making_v3 = asyncio.Lock()
         routes.kinds.follow(self._forget)
 
     def _forget(self, kind: Kind) -> None:
@@ -95,7 +96,8 @@ class OpenApi:
             # These have no hash, because a server redirects the request for an outdated one.
             urls |= {each.root: f"{V3}/{each.root}" for each in await self._aggregated() if each.has_v3}
             return json_reply({"paths": {root: {"serverRelativeURL": url} for root, url in urls.items()}})
-        root, aggregator = path.removeprefix(f"{V3}/"), self._routes.aggregator
+        root = path.removeprefix(f"{V3}/")
+        aggregator = self._routes.aggregator
         match root.split("/"):
             case ["apis", group, version] if service := await aggregator.find(group, version):
                 return await aggregator.pass_on(call, service, partial(self._own_v3, root))
@@ -111,7 +113,8 @@ class OpenApi:
         routes = (await self._roots(root.rpartition("/")[0].partition("/")[2])).get(root)
         if routes is None:
             raise no_such_path()
-        digest, asked = await self._hash(root, routes), call.query.text("hash")
+        digest = await self._hash(root, routes)
+        asked = call.query.text("hash")
         if asked and asked != digest:
             # The new address has no hash: in an upgrade, two masters would send a client back and forth.
             return Reply(307, (("location", f"{V3}/{root}"),))
@@ -149,7 +152,8 @@ class OpenApi:
                     await _foreign_part(writer.of_definitions, each.definitions, taken),
                 )
             )
-        first, second = [each.paths for each in sections], [each.definitions for each in sections]
+        first = [each.paths for each in sections]
+        second = [each.definitions for each in sections]
         head, middle, end = writer.frame(*(sum(part.size for part in each) for each in (first, second)))
         return await _packed(
             chain((head,), *map(_inflated, first), (middle,), *map(_inflated, second), (end,))
@@ -161,7 +165,9 @@ class OpenApi:
         kind = None if form is None else form.stored
         kept = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
         if (media, form) not in kept:
-            wanted, is_first, names = writer.definitions(), form is None, list[str]()
+            wanted = writer.definitions()
+            is_first = form is None
+            names = list[str]()
 
             def noted(members: Members) -> Members:
                 for member in members:
@@ -232,7 +238,10 @@ async def _packed(pieces: Iterable[bytes], *, is_long: bool = False) -> _Packed:
 
 
 def _packing(pieces: Iterable[bytes]) -> Steps[_Packed]:
-    digest, compressor, parts, size = hashlib.sha256(), zlib.compressobj(4, wbits=_GZIP), [], 0
+    digest = hashlib.sha256()
+    compressor = zlib.compressobj(4, wbits=_GZIP)
+    parts = []
+    size = 0
     slices = (
         piece[at : at + _SLICE_BYTES] for piece in pieces for at in range(0, len(piece) or 1, _SLICE_BYTES)
     )
@@ -272,6 +281,7 @@ async def _send(call: Call, document: _Packed, media: str, *, is_immutable: bool
 
 
 def _inflated(packed: _Packed) -> Iterator[bytes]:
-    inflater, compressed = zlib.decompressobj(_GZIP), packed.compressed
+    inflater = zlib.decompressobj(_GZIP)
+    compressed = packed.compressed
     for at in range(0, len(compressed), _CHUNK_BYTES):
         yield inflater.decompress(compressed[at : at + _CHUNK_BYTES])

@@ -17,7 +17,8 @@ from orchestra.store.objects import ObjectStore
 
 def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStreams) -> None:
     """Adds the subresources that are streams to a pod or a node."""
-    commands, proxy = Commands(objects, pod_streams), Proxy(objects, pod_streams)
+    commands = Commands(objects, pod_streams)
+    proxy = Proxy(objects, pod_streams)
     log = {"get": Logs(objects, pod_streams).read}
     routes.add(Route("v1", "pods/log", "Pod", lambda: core.Pod, True, log, is_stream=True))
     for name, kind, handler in (

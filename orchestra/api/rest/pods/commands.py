@@ -54,8 +54,10 @@ class Commands:
         await self._connect(call, streams.StreamRequest(attach=streams.AttachRequest(detach_at_end=True)))
 
     async def _connect(self, call: Call, asked: streams.StreamRequest) -> None:
-        request, query = call.request, call.query
-        asked.namespace, asked.pod = call.target.namespace, call.target.name
+        request = call.request
+        query = call.query
+        asked.namespace = call.target.namespace
+        asked.pod = call.target.name
         asked.container = query.text("container")
         # After the upgrade an error has no HTTP status any more, so the pod is checked here first.
         pod = await placed_pod(self._objects, call)
@@ -66,9 +68,11 @@ class Commands:
         if asked.HasField("attach"):
             asked.attach.stdin = _STDIN in wanted and _takes_input(pod, asked.container)
         if is_websocket(request):
-            protocol, over = choose_protocol(request, _OVER_WEBSOCKET), _over_websocket
+            protocol = choose_protocol(request, _OVER_WEBSOCKET)
+            over = _over_websocket
         else:
-            protocol, over = choose_version(request, _OVER_SPDY), _over_spdy
+            protocol = choose_version(request, _OVER_SPDY)
+            over = _over_spdy
         if not wanted:
             raise BadRequest("you must specify at least 1 of stdin, stdout, stderr")
         if is_tty and (over is _over_websocket or protocol in _OVER_SPDY[:2]):
@@ -129,7 +133,9 @@ class _Session:
             await self.channels[_ERROR].write(status["message"].encode())
 
     async def _copy(self) -> int:
-        asked, channels, code = self._asked, self.channels, 0
+        asked = self._asked
+        channels = self.channels
+        code = 0
         inputs: asyncio.Queue[streams.StreamInput] = asyncio.Queue(1)
         readers = [
             asyncio.create_task(read(channels[type_].inbox, inputs))

@@ -25,7 +25,8 @@ def reviewed(objects: ObjectStore, handler: Handler) -> Handler:
 
 
 def _options(call: Call) -> dict[str, Any]:
-    query, subresource = call.query, call.target.subresource
+    query = call.query
+    subresource = call.target.subresource
     if subresource == "proxy":
         return {"path": unquote(call.target.rest)}
     if subresource == "portforward":

@@ -56,7 +56,8 @@ async def exchange(
 
     Raises: ApiError, and ConnectionError if the response breaks off.
     """
-    request, http = call.request, h11.Connection(h11.CLIENT)
+    request = call.request
+    http = h11.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
     links = Links(prefix, request.header("host"), (host, f"{host}:{asked.port.port}"))
     first = b"" if request.header("upgrade") else await request.read()
@@ -101,8 +102,10 @@ def passed_headers(request: Request, uri: str) -> list[tuple[str, str]]:
 
 
 def _head(http: h11.Connection, call: Call, prefix: str, host: str, *, has_body: bool) -> bytes:
-    request, target = call.request, call.target
-    path, query = escaped(target.rest or "/"), escaped(f"?{target.query.raw}" if target.query.raw else "")
+    request = call.request
+    target = call.target
+    path = escaped(target.rest or "/")
+    query = escaped(f"?{target.query.raw}" if target.query.raw else "")
     headers = passed_headers(request, prefix + path)
     is_chunked = has_body and not any(name == "content-length" for name, _ in headers)
     added = {
@@ -148,7 +151,8 @@ async def _answer(request: Request, http: h11.Connection, port: Connection, link
         (name, links.rewrite(value.encode()).decode() if name == "location" else value)
         for name, value in end_to_end(headers_of(head))
     ]
-    found, body = dict(headers), _body(http, port)
+    found = dict(headers)
+    body = _body(http, port)
     encoding = found.get("content-encoding", "").lower()
     is_page = found.get("content-type", "").partition(";")[0].strip().lower() == "text/html"
     if is_page and head.status_code != 206 and (not encoding or encoding in PACKED):
@@ -165,7 +169,8 @@ async def _body(http: h11.Connection, port: Connection) -> AsyncIterator[bytes]:
 
 
 async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) -> AsyncIterator[bytes]:
-    page, unpacker = HtmlRewriter(links), zlib.decompressobj(PACKED[encoding]) if encoding else None
+    page = HtmlRewriter(links)
+    unpacker = zlib.decompressobj(PACKED[encoding]) if encoding else None
 
     def pieces(data: bytes) -> Iterator[bytes]:
         if unpacker is None:

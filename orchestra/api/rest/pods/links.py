@@ -55,11 +55,13 @@ class Links:
 
     def rewrite(self, url: bytes) -> bytes:
         """Returns a URL, or the start of one, as the client has to ask for it."""
-        origin, path = b"", url
+        origin = b""
+        path = url
         if found := _ORIGIN.match(url):
             if found[1] != self._front and found[1] not in self._backs:
                 return url
-            origin, path = found[0] * (found[1] == self._front), url[found.end() :]
+            origin = found[0] * (found[1] == self._front)
+            path = url[found.end() :]
         if not path.startswith(b"/"):
             return url
         return origin + (path if path.startswith(self._prefix) else self._prefix + path)
@@ -78,17 +80,22 @@ class HtmlRewriter:
         # Reads on, and returns False if it needs more bytes.
         self._step: Callable[[], bool] = self._text
         # What ends the present comment, value or raw text, and the step that follows.
-        self._end, self._after = _COMMENT_END, self._step
+        self._end = _COMMENT_END
+        self._after = self._step
         self._is_last = False
 
     def feed(self, data: bytes) -> bytes:
         """Returns as much of the page as is decided. An empty piece ends the page."""
-        self._data, self._is_last = self._data + data, not data
+        self._data = self._data + data
+        self._is_last = not data
         while self._step():
             continue
         end = len(self._data) if self._is_last else self._at
         output = b"".join((*self._output, self._data[self._sent : end]))
-        self._data, self._at, self._sent, self._output = self._data[end:], 0, 0, []
+        self._data = self._data[end:]
+        self._at = 0
+        self._sent = 0
+        self._output = []
         return output
 
     def _text(self) -> bool:
@@ -130,14 +137,17 @@ class HtmlRewriter:
         return True
 
     def _skip_to(self, end: re.Pattern[bytes], after: Callable[[], bool]) -> bool:
-        self._end, self._after, self._step = end, after, self._skip
+        self._end = end
+        self._after = after
+        self._step = self._skip
         return True
 
     def _skip(self) -> bool:
         found = self._end.search(self._data, self._at)
         if found is None:
             return self._pass_on()
-        self._at, self._step = found.end(), self._after
+        self._at = found.end()
+        self._step = self._after
         return True
 
     def _pass_on(self) -> bool:

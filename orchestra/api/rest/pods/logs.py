@@ -30,7 +30,9 @@ class Logs:
 
     async def read(self, call: Call) -> Reply | None:
         """Answers with a log. A pod that is on no node yet has an empty one."""
-        request, namespace, name = call.request, call.target.namespace, call.target.name
+        request = call.request
+        namespace = call.target.namespace
+        name = call.target.name
         options = log_options(call.query, name)
         protocol = choose_protocol(request, ("binary.k8s.io", _BASE64)) if is_websocket(request) else None
         pod = await find_pod(self._objects, namespace, name)

@@ -73,7 +73,8 @@ class Ports:
         self, call: Call, port: int, data: Channel, error: Channel, *, can_half_close: bool = True
     ) -> None:
         """Carries one connection on `data`, and says on `error` why it has failed."""
-        namespace, name = call.target.namespace, call.target.name
+        namespace = call.target.namespace
+        name = call.target.name
         asked = streams.StreamRequest(namespace=namespace, pod=name, port=streams.PortRequest(port=port))
         # A client that has gone ends the link's listener too.
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as held:
@@ -113,11 +114,9 @@ class _SpdyForward:
         await self._link.close()
 
     def _accept(self, channel: Channel, headers: Mapping[str, str]) -> bool:
-        type_, id_, port = (
-            headers.get("streamtype"),
-            headers.get("requestid", ""),
-            _port(headers.get("port", "")),
-        )
+        type_ = headers.get("streamtype")
+        id_ = headers.get("requestid", "")
+        port = _port(headers.get("port", ""))
         if not port or type_ not in ("data", "error"):
             return False
         if type_ == "error":

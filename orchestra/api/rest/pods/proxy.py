@@ -65,7 +65,8 @@ class Proxy:
 
     async def to_service(self, call: Call) -> Reply | None:
         """Passes a request on to one of a Service's ready pods, and wakes them if they sleep."""
-        target, namespace = parse_target(call.target.name), call.target.namespace
+        target = parse_target(call.target.name)
+        namespace = call.target.namespace
         service = cast(core.Service, await self._objects.get(SERVICE, namespace, target.name))
         if not wakes(slices := await self._slices(service)):
             return await self._to_endpoint(call, target, service, slices)
@@ -113,7 +114,8 @@ class Proxy:
         self, call: Call, scheme: str, asked: streams.StreamRequest, address: str
     ) -> Reply | None:
         """Passes a request on to the port of `asked`, which knows itself by `address`."""
-        target, request = call.target, call.request
+        target = call.target
+        request = call.request
         prefix = quote(unquote(target.path.removesuffix(target.rest)), safe="/:")
         if not target.rest and target.verb == "get" and not request.header("upgrade"):
             # The relative links of the page that follows need the slash.

@@ -18,7 +18,12 @@ _WORD: Final = struct.Struct(">I")
 _CONTROL: Final = 0x8003_0000
 _ID: Final = 0x7FFF_FFFF
 _FIN: Final = 1 << 24
-_SYN_STREAM, _SYN_REPLY, _RST_STREAM, _PING, _GOAWAY, _HEADERS = 1, 2, 3, 6, 7, 8
+_SYN_STREAM = 1
+_SYN_REPLY = 2
+_RST_STREAM = 3
+_PING = 6
+_GOAWAY = 7
+_HEADERS = 8
 _REFUSED_STREAM: Final = 3
 # Where the header block begins, in the frames that have one.
 _BLOCK_AT: Final = {_SYN_STREAM: 10, _SYN_REPLY: 4, _HEADERS: 4}
@@ -100,7 +105,9 @@ class Decoder:
         self._zlib = zlib.decompressobj(zdict=DICTIONARY)
         self._newest = 0
         # The data frame that is being read: its stream, its missing bytes, and whether it is the last.
-        self._stream, self._missing, self._is_last = 0, 0, False
+        self._stream = 0
+        self._missing = 0
+        self._is_last = False
 
     def feed(self, data: bytes) -> Iterator[Event]:
         """Yields the events that these bytes complete. Raises: SpdyError."""
@@ -115,10 +122,13 @@ class Decoder:
             if len(buffer) < _HEAD.size:
                 return
             first, second = _HEAD.unpack_from(buffer)
-            size, is_last = second & 0xFF_FFFF, bool(second & _FIN)
+            size = second & 0xFF_FFFF
+            is_last = bool(second & _FIN)
             if first <= _ID:
                 self._take(_HEAD.size)
-                self._stream, self._missing, self._is_last = first, size, is_last
+                self._stream = first
+                self._missing = size
+                self._is_last = is_last
                 if not size:
                     yield Data(first, b"", is_last)
             elif first >> 16 != _CONTROL >> 16:
@@ -163,7 +173,8 @@ class Decoder:
             raise SpdyError(
                 f"a header block has more than {CONTROL_BYTES_MAX} bytes or {HEADERS_MAX} headers"
             )
-        texts, at = [], _WORD.size
+        texts = []
+        at = _WORD.size
         for _ in range(2 * count):
             start = at + _WORD.size
             at = start + _word(block, at)

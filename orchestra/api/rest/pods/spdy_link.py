@@ -85,11 +85,13 @@ class SpdyLink:
 
     async def listen(self) -> None:
         """Reads frames until the client closes. Raises: ConnectionError."""
-        decoder, count = spdy.Decoder(), 0
+        decoder = spdy.Decoder()
+        count = 0
         while data := await self._wire.read():
             for event in decoder.feed(data):
                 await self._handle(event)
-                if not (count := count + 1) % _EVENTS_PER_TURN:
+                count = count + 1
+                if not count % _EVENTS_PER_TURN:
                     await asyncio.sleep(0)
         for channel in self._channels.values():
             channel.inbox.end()
@@ -120,11 +122,13 @@ class SpdyLink:
                 await self._wire.write(spdy.ping(number))
 
     async def _open(self, event: spdy.Opened) -> None:
-        stream, channel = event.stream, Channel(partial(self._send, event.stream))
+        stream = event.stream
+        channel = Channel(partial(self._send, event.stream))
         if len(self._channels) >= STREAMS_MAX or not self._accept(channel, event.headers):
             await self._wire.write(spdy.refusal(stream))
             return
-        self._channels[stream], self._numbers[channel] = channel, stream
+        self._channels[stream] = channel
+        self._numbers[channel] = stream
         if event.is_last:
             channel.inbox.end()
         # No other task has run since `accept`, so this precedes all data of the stream.

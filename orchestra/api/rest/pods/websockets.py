@@ -54,7 +54,8 @@ class WebSocketLink:
         while (message := await self._socket.receive()) is not None:
             if message:
                 await self._take(message.encode() if isinstance(message, str) else message)
-            if not (count := count + 1) % _MESSAGES_PER_TURN:
+            count = count + 1
+            if not count % _MESSAGES_PER_TURN:
                 await asyncio.sleep(0)
         for channel in self.channels:
             channel.inbox.end()
@@ -64,7 +65,8 @@ class WebSocketLink:
         await self._socket.close()
 
     async def _take(self, message: bytes) -> None:
-        number, data = message[0] - ord("0") * self._is_base64, message[1:]
+        number = message[0] - ord("0") * self._is_base64
+        data = message[1:]
         if self._can_close and number == _CLOSE and len(data) == 1 and data[0] < len(self.channels):
             self.channels[data[0]].inbox.end()
         elif 0 <= number < len(self.channels):

@@ -58,7 +58,9 @@ def printf(form: str, *values: Any) -> str:
 
 
 def _formatted(value: Any, verb: re.Match[str]) -> str:
-    flags, width, letter = verb[1], int(verb[2] or 0), verb[4]
+    flags = verb[1]
+    width = int(verb[2] or 0)
+    letter = verb[4]
     precision = None if verb[3] is None else int(verb[3] or 0)
     sign = ""
     if isinstance(value, str) and letter in "xX":
@@ -81,6 +83,7 @@ def _formatted(value: Any, verb: re.Match[str]) -> str:
 def _quoted(character: str) -> str:
     if character in _QUOTED or character.isprintable():
         return _QUOTED.get(character, character)
-    if len(data := encoded(character)) == 1:
+    data = encoded(character)
+    if len(data) == 1:
         return f"\\x{data.hex()}"
     return f"\\u{ord(character):04x}" if len(data) < 4 else f"\\U{ord(character):08x}"

@@ -38,7 +38,8 @@ def _items(value: Any) -> Any:
 
 def _index(value: Any, *keys: Any) -> Any:
     for key in keys:
-        if isinstance(value := _items(value), dict):
+        value = _items(value)
+        if isinstance(value, dict):
             value = value.get(_of(key, str))
         elif 0 <= _of(key, int) < len(value):
             value = value[key]

@@ -134,7 +134,8 @@ class Parser:
 
     def _pipeline(self, depth: int, end: str = _END.text, *, is_range: bool = False) -> Pipeline:
         check_depth(depth)
-        variables, sign = [], ""
+        variables = []
+        sign = ""
         count = 2 if is_range and self._peek().kind == "variable" and self._peek(1).text == "," else 1
         if self._peek(2 * count - 2).kind == "variable" and self._peek(2 * count - 1).text in (":=", "="):
             for _ in range(count):

@@ -27,7 +27,8 @@ class GoTemplate:
         scanner = Scanner(text)
         parser = Parser(scanner)
         try:
-            self._body, self._named = parser.parse(), parser.named
+            self._body = parser.parse()
+            self._named = parser.named
         except Mistake as mistake:
             raise UsageError(f"cannot parse the template at {self._place(scanner.at)}: {mistake}") from None
 
@@ -101,7 +102,8 @@ class _Run:
         return ""
 
     def _action(self, action: Action, scope: _Scope) -> str:
-        self.at, keyword = action.at, action.keyword
+        self.at = action.at
+        keyword = action.keyword
         if keyword in ("break", "continue"):
             return keyword
         if keyword in ("if", "with", "range"):
@@ -131,7 +133,8 @@ class _Run:
         return self.body(action.otherwise, scope) if is_empty else ""
 
     def _pipeline(self, pipeline: Pipeline, scope: _Scope) -> Any:
-        value, piped = None, list[Operand]()
+        value = None
+        piped = list[Operand]()
         for first, *rest in pipeline.commands:
             value = self._value(first, scope, rest + piped)
             piped = [Operand("constant", value)]

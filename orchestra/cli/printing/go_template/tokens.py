@@ -45,7 +45,9 @@ class Scanner:
 
     def parts(self) -> Iterator[str | list[Token]]:
         """Yields each piece of plain text, and the list of tokens of each action. Raises: Mistake."""
-        text, at, trims = self._text, 0, False
+        text = self._text
+        at = 0
+        trims = False
         while True:
             opening = _OPEN.search(text, at)
             plain = text[at : opening.start() if opening else len(text)].lstrip(_SPACE * trims)
@@ -61,14 +63,16 @@ class Scanner:
             else:
                 tokens, closing = self._action(at)
                 yield tokens
-            at, trims = closing.end(), bool(closing[1])
+            at = closing.end()
+            trims = bool(closing[1])
 
     def _action(self, at: int) -> tuple[list[Token], re.Match[str]]:
         tokens = []
         while not (closing := _CLOSE.match(self._text, at)):
             if not (found := _TOKEN.match(self._text, at)):
                 raise Mistake(_unexpected(self._text[at:].lstrip(_SPACE)[:1]))
-            kind, at = str(found.lastgroup), found.end()
+            kind = str(found.lastgroup)
+            at = found.end()
             tokens.append(Token(kind, found[kind], bool(found["space"])))
         return tokens, closing
 

@@ -118,7 +118,8 @@ class AggregatedApis:
 
     async def empty(self, namespace: str, *, of_own_servers: bool) -> Emptied:
         """Deletes a namespace's objects at the servers that run in it, or else at all others."""
-        result, seen = Emptied({}, [], []), set[tuple[str, str]]()
+        result = Emptied({}, [], [])
+        seen = set[tuple[str, str]]()
         for api in self._aggregated():
             if (
                 KEEPS not in api.metadata.annotations
@@ -182,7 +183,8 @@ class AggregatedApis:
 
     async def _follow(self, kind: RemoteKind) -> None:
         cache = self._caches[kind] = {}
-        backoff, has_warned = Backoff(500, 30_000, rng=self._rng), False
+        backoff = Backoff(500, 30_000, rng=self._rng)
+        has_warned = False
         try:
             while True:
                 try:

@@ -88,7 +88,9 @@ class Client:
 
     async def kinds(self, api: ApiObject) -> tuple[RemoteKind, ...]:
         """Asks the server of an APIService for its kinds."""
-        server, group, version = aggregated_server(api), api.spec.group, api.spec.version
+        server = aggregated_server(api)
+        group = api.spec.group
+        version = api.spec.version
         path = f"/apis/{group}/{version}"
         headers = (*AS_AGGREGATOR, ("accept", _JSON))
         try:
@@ -115,11 +117,13 @@ class Client:
 
     async def list(self, kind: RemoteKind, namespace: str = "") -> tuple[list[RemoteObject], str]:
         """Returns the objects of a namespace or of all, and the version from which to watch them."""
-        found, more = list[RemoteObject](), ""
+        found = list[RemoteObject]()
+        more = ""
         for _ in range(2 * OBJECTS_MAX // _PAGE_OBJECTS):
             target = f"{kind.path(namespace)}?{urlencode({'limit': _PAGE_OBJECTS, 'continue': more})}"
             page = _json_of(kind, await self._send(kind.server, "GET", target, accept=_METADATA % "List"))
-            items, its = page.get("items") or [], page.get("metadata") or {}
+            items = page.get("items") or []
+            its = page.get("metadata") or {}
             if not isinstance(items, list) or not isinstance(its, dict):
                 raise Unavailable(f"the server of {kind} has sent no list")
             if len(found) + len(items) > OBJECTS_MAX:
@@ -186,7 +190,8 @@ class Client:
 
     async def update_scale(self, kind: RemoteKind, scale: autoscaling.Scale) -> None:
         """Writes the subresource scale of an object, unless that has changed since it was read."""
-        namespace, name = scale.metadata.namespace, scale.metadata.name
+        namespace = scale.metadata.namespace
+        name = scale.metadata.name
         body = {"kind": "Scale", "apiVersion": "autoscaling/v1", **to_json(scale)}
         _check(kind, await self._send(kind.server, "PUT", f"{kind.path(namespace, name)}/scale", body), name)
 
@@ -195,7 +200,8 @@ class Client:
     ) -> Answer:
         if server in self._hanging:
             raise Unavailable(f"{server.host} does not answer in time")
-        headers, sent = [*AS_AGGREGATOR, ("accept", accept)], b""
+        headers = [*AS_AGGREGATOR, ("accept", accept)]
+        sent = b""
         if body is not None:
             headers.append(("content-type", "application/merge-patch+json" if method == "PATCH" else _JSON))
             sent = json.dumps(body).encode()

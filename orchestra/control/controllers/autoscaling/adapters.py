@@ -50,8 +50,10 @@ class Adapters:
 
     def __init__(self, context: ControllerContext, targets: Targets, answered: Callable[[Key], None]) -> None:
         self.services = context.informers.of(API_SERVICE)
-        self._remote, self._clock = context.objects.remote, context.clock
-        self._targets, self._answered = targets, answered
+        self._remote = context.objects.remote
+        self._clock = context.clock
+        self._targets = targets
+        self._answered = answered
         self._polls: dict[Key, dict[Question, _Poll]] = {}
         self._unstarted: asyncio.Queue[tuple[Key, Question]] = asyncio.Queue()
 
@@ -75,7 +77,8 @@ class Adapters:
             async with asyncio.TaskGroup() as group:
                 while True:
                     key, question = await self._unstarted.get()
-                    if (poll := self._polls.get(key, {}).get(question)) and poll.task is None:
+                    poll = self._polls.get(key, {}).get(question)
+                    if poll and poll.task is None:
                         poll.task = group.create_task(self._poll(key, question, poll))
                         await asyncio.sleep(_SPACING_SECONDS)
         finally:
@@ -108,10 +111,12 @@ class Adapters:
     def _target(self, metric: v2.MetricSpec, question: Question) -> str:
         """The path below the namespace, and the query."""
         source = source_of(metric)
-        selector, within = str(selector_from(source.metric.selector)), tuple[str, ...]()
+        selector = str(selector_from(source.metric.selector))
+        within = tuple[str, ...]()
         query = {"labelSelector" if metric.type == "External" else "metricLabelSelector": selector}
         if metric.type == "Pods":
-            within, query["labelSelector"] = ("pods", "*"), question.pod_selector
+            within = ("pods", "*")
+            query["labelSelector"] = question.pod_selector
         elif metric.type == "Object":
             described = source.describedObject
             group = group_of(described)

@@ -113,7 +113,8 @@ class AutoscalersReconciler:
             self._memories.pop(key, None)
             self._follow(key, (), "")
             return DONE
-        spec, memory = autoscaler.spec, self._memories.get(key)
+        spec = autoscaler.spec
+        memory = self._memories.get(key)
         if memory is None or (memory.uid, memory.spec.scaleTargetRef) != (
             autoscaler.metadata.uid,
             spec.scaleTargetRef,
@@ -166,10 +167,13 @@ class AutoscalersReconciler:
         return pods, self._adapters.follow(key, questions)
 
     def _observe(self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale) -> Observed:
-        key, context, target = key_of(autoscaler), self._context, autoscaler.spec.scaleTargetRef
+        key = key_of(autoscaler)
+        context = self._context
+        target = autoscaler.spec.scaleTargetRef
         selector = scale.status.selector if scale.spec.replicas else ""
         pods, readings = self._follow(key, autoscaler.spec.metrics, selector)
-        now_ns, wall_ns = context.clock.monotonic_ns(), context.clock.wall_ns()
+        now_ns = context.clock.monotonic_ns()
+        wall_ns = context.clock.wall_ns()
         loads = {
             uid: Load(now_ns - max(0, wall_ns - load.at_ns) - load.window_ns, load.window_ns, load.containers)
             for pod in pods
@@ -182,7 +186,8 @@ class AutoscalersReconciler:
         return Observed(autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(rivals), is_asleep)
 
     async def _rescale(self, seen: Observed, memory: _Memory, plan: decision.Plan) -> None:
-        autoscaler, event = seen.autoscaler, f"New size: {plan.replicas}; reason: {plan.reason}"
+        autoscaler = seen.autoscaler
+        event = f"New size: {plan.replicas}; reason: {plan.reason}"
         try:
             await self._targets.rescale(autoscaler, seen.scale, plan.replicas)
         except (Conflict, PreconditionFailed):

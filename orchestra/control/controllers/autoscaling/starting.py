@@ -16,7 +16,8 @@ class Autoscaling:
     """Give `run` to a supervisor. The reconciler and its histories outlive a crash of that task."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
-        self._context, self._apis = context, apis
+        self._context = context
+        self._apis = apis
         self._is_used = asyncio.Event()
         self.reconciler: AutoscalersReconciler | None = None
         context.informers.of(HORIZONTAL_POD_AUTOSCALER).subscribe(lambda old, new: self._is_used.set())

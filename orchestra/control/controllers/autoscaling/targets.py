@@ -26,11 +26,13 @@ class Targets:
     """Every method raises ApiError only."""
 
     def __init__(self, objects: ObjectStore, apis: AggregatedApis) -> None:
-        self._objects, self._apis = objects, apis
+        self._objects = objects
+        self._apis = apis
 
     def resource(self, reference: v2.CrossVersionObjectReference) -> Resource | RemoteKind:
         """What a reference is to. As in Kubernetes, any version of its group will do. Raises: NotFound."""
-        kinds, group = self._objects.kinds, group_of(reference)
+        kinds = self._objects.kinds
+        group = group_of(reference)
         named = kinds.named(reference.apiVersion, reference.kind)
         if named is not None and named.scalable:
             return named
@@ -43,7 +45,8 @@ class Targets:
 
     async def scale(self, autoscaler: v2.HorizontalPodAutoscaler) -> autoscaling.Scale:
         """Reads the target's scale."""
-        namespace, reference = autoscaler.metadata.namespace, autoscaler.spec.scaleTargetRef
+        namespace = autoscaler.metadata.namespace
+        reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
             await self._objects.defined.catch_up()
         form = self.resource(reference)
@@ -60,7 +63,8 @@ class Targets:
         self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale, replicas: int
     ) -> None:
         """Sets the replicas, unless somebody has changed them since `scale` was read."""
-        form, wanted = self.resource(autoscaler.spec.scaleTargetRef), copy_of(scale)
+        form = self.resource(autoscaler.spec.scaleTargetRef)
+        wanted = copy_of(scale)
         wanted.spec.replicas = replicas
         if isinstance(form, RemoteKind):
             with AUTHOR.get().waiting():

@@ -55,7 +55,8 @@ def verdict_without_asking(
 
 def set_verdict(api: ApiObject, verdict: Verdict, now_ns: int) -> bool:
     """Puts a verdict into the status, and returns whether that has changed anything worth a write."""
-    status, message = str(verdict.is_available), verdict.message[:_MESSAGE_CHARS_MAX]
+    status = str(verdict.is_available)
+    message = verdict.message[:_MESSAGE_CHARS_MAX]
     message = message.encode(errors="replace").decode()
     if (found := availability(api)) is None:
         found = api.status.conditions.add(type=AVAILABLE)
@@ -66,5 +67,7 @@ def set_verdict(api: ApiObject, verdict: Verdict, now_ns: int) -> bool:
         return False
     if found.status != status:
         found.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
-    found.status, found.reason, found.message = status, verdict.reason, message
+    found.status = status
+    found.reason = verdict.reason
+    found.message = message
     return True

@@ -105,7 +105,9 @@ def _offered(claim: Claim, around: Surroundings) -> list[Volume]:
 
 
 def _provision(claim: Claim, around: Surroundings) -> Step:
-    storage_class, node, name = around.storage_class, around.node, volumes.class_of(claim)
+    storage_class = around.storage_class
+    node = around.node
+    name = volumes.class_of(claim)
     if storage_class is None:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):
@@ -196,7 +198,8 @@ def _keep(claim: Claim, volume: Volume, storage_class: storage.StorageClass | No
 
 def _set_bound(claim: Claim, volume: Volume) -> None:
     """Sets the status of a bound claim. It shows a new size only once the volume's node has provided it."""
-    status, size = claim.status, volume.spec.capacity["storage"]
+    status = claim.status
+    size = volume.spec.capacity["storage"]
     if status.phase != "Bound" and volume.spec.volumeAttributesClassName:
         # After the binding, only a driver's resizer changes it.
         status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName

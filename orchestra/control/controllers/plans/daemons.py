@@ -144,7 +144,8 @@ def plan(
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
     to wait because of the back-off.
     """
-    claimed, seconds = claim(daemon.owner, pods), daemon.owner.spec.minReadySeconds
+    claimed = claim(daemon.owner, pods)
+    seconds = daemon.owner.spec.minReadySeconds
     active = sorted(filter(is_active, claimed.owned), key=_rank)
     available = [pod for pod in active if is_available(pod, seconds, now_ns)]
     wanted = node is not None and daemon.may_start_on(node)
@@ -162,7 +163,8 @@ def plan(
     if held and wanted:
         # The failed pod stays for its reason and logs. It keeps the node's turn, so a bad update stops here.
         made.in_update |= made.outdated is not None
-        made.create, made.outdated = False, None
+        made.create = False
+        made.outdated = None
     else:
         made.remove = tuple(pod for pod in claimed.owned if is_finished(pod) and not is_deleting(pod))
     made.release = claimed.release

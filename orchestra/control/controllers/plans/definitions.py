@@ -74,13 +74,14 @@ def settled(
 
 def _accept_names(definition: CustomResourceDefinition, is_taken: Callable[[str], bool]) -> Condition:
     """Accepts each of the wanted names that is free. The condition names the last conflict."""
-    wanted, accepted, group = definition.spec.names, definition.status.acceptedNames, definition.spec.group
-    own, condition = (
-        set(claims_of(definition)),
-        Condition(NAMES_ACCEPTED, True, "NoConflicts", "no conflicts found"),
-    )
+    wanted = definition.spec.names
+    accepted = definition.status.acceptedNames
+    group = definition.spec.group
+    own = set(claims_of(definition))
+    condition = Condition(NAMES_ACCEPTED, True, "NoConflicts", "no conflicts found")
     for field in ("plural", "singular", "shortNames", "kind", "listKind"):
-        value, sort = getattr(wanted, field), "kind" if field in ("kind", "listKind") else "resource"
+        value = getattr(wanted, field)
+        sort = "kind" if field in ("kind", "listKind") else "resource"
         taken = [
             f'"{name}" is already in use'
             for name in dict.fromkeys(value if field == "shortNames" else (value,))

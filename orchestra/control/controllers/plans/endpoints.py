@@ -109,7 +109,8 @@ def is_managed(found: discovery.EndpointSlice) -> bool:
 
 def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
     """Whether a change of a selected pod can change a slice. A pod without an address is in none."""
-    was_listed, is_listed = old is not None and old.status.podIP, new is not None and new.status.podIP
+    was_listed = old is not None and old.status.podIP
+    is_listed = new is not None and new.status.podIP
     if old is None or new is None or not was_listed or not is_listed:
         return bool(was_listed or is_listed)
     return _digest(old) != _digest(new)
@@ -194,7 +195,8 @@ def _balance(
 
 def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discovery.Endpoint]]]:
     """The endpoints of each group, by pod uid, in the order of the pods' names."""
-    service, families = observed.service, observed.service.spec.ipFamilies[:]
+    service = observed.service
+    families = observed.service.spec.ipFamilies[:]
     pods_per_step = max(1, _STEP_PODS // (1 + len(service.spec.ports) // _FEW_PORTS))
     found: dict[str, list[tuple[_Group, str, discovery.Endpoint]]] = {}
     for number, pods in enumerate(batches(observed.pods, pods_per_step)):
@@ -203,7 +205,8 @@ def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discove
         for pod in pods:
             if is_finished(pod) or not pod.status.podIP:
                 continue
-            ports, own = _ports(service, pod), (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
+            ports = _ports(service, pod)
+            own = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
             by_address = {address: family_of(address) for address in dict.fromkeys(own)}
             # Node ports also reach a pod whose node has an address of another family only.
             addresses = [each for each, family in by_address.items() if family in families] or own[:1]
@@ -222,7 +225,8 @@ def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discove
 
 
 def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> discovery.Endpoint:
-    service, zone = observed.service, observed.zones.get(pod.spec.nodeName, "")
+    service = observed.service
+    zone = observed.zones.get(pod.spec.nodeName, "")
     is_withdrawn = pod.metadata.uid in observed.withdrawn
     serving = is_ready(pod) and not is_withdrawn and pod.spec.nodeName not in observed.cut_off
     terminating = is_deleting(pod)

@@ -62,6 +62,8 @@ def with_dangling(schema: ApiObject, has_level: bool, now_ns: int) -> ApiObject 
     )
     if (one.status, one.reason, one.message) == (status, reason, message):
         return None
-    one.status, one.reason, one.message = status, reason, message
+    one.status = status
+    one.reason = reason
+    one.message = message
     one.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
     return wanted

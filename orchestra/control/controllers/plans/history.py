@@ -39,12 +39,14 @@ def _holds(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> b
 
 
 def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRevision:
-    template, prefix = owner.spec.template, owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
+    template = owner.spec.template
+    prefix = owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
     hashes = (template_hash(template, collisions) for collisions in count())
     free = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
     revision = apps.ControllerRevision(data=data_of(template))
     metadata = revision.metadata
-    metadata.namespace, metadata.name = owner.metadata.namespace, f"{prefix}-{free}"
+    metadata.namespace = owner.metadata.namespace
+    metadata.name = f"{prefix}-{free}"
     metadata.labels.update({**template.metadata.labels, REVISION_LABEL: free})
     metadata.ownerReferences.append(controller_reference(owner))
     return revision

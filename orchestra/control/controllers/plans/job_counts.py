@@ -44,7 +44,8 @@ class Tally:
 
 def tally_of(job: batch.Job, pods: Sequence[core.Pod]) -> Tally:
     """Adds the pods that still have their finalizer to what the status says."""
-    status, uncounted = job.status, job.status.uncountedTerminatedPods
+    status = job.status
+    uncounted = job.status.uncountedTerminatedPods
     uids = {*uncounted.succeeded, *uncounted.failed}
     tracked = [pod for pod in pods if is_tracked(pod)]
     noted = [pod for pod in tracked if pod.metadata.uid in uids]
@@ -88,7 +89,8 @@ def record(job: batch.Job, tally: Tally, status: batch.JobStatus, *, retries: bo
     Returns the pods whose finalizer is to be removed once that status is stored. `retries` says whether
     failed indexes may still get another pod.
     """
-    indexed, uncounted = jobs.is_indexed(job.spec), status.uncountedTerminatedPods
+    indexed = jobs.is_indexed(job.spec)
+    uncounted = status.uncountedTerminatedPods
     noted = {pod.metadata.uid for pod in tally.noted}
     for counter, uids in (("succeeded", uncounted.succeeded), ("failed", uncounted.failed)):
         kept = [uid for uid in uids if uid in noted]
@@ -103,7 +105,8 @@ def record(job: batch.Job, tally: Tally, status: batch.JobStatus, *, retries: bo
         elif end.verdict is Verdict.SUCCESS and not indexed:
             uncounted.succeeded.append(end.pod.metadata.uid)
     if indexed and (tally.succeeded or status.succeeded):
-        status.succeeded, status.completedIndexes = tally.succeeded, str(tally.completed_indexes)
+        status.succeeded = tally.succeeded
+        status.completedIndexes = str(tally.completed_indexes)
     if job.spec.HasField("backoffLimitPerIndex"):
         status.failedIndexes = str(tally.failed_indexes)
     return [*tally.noted, *(end.pod for end in taken)]

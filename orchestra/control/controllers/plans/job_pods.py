@@ -114,7 +114,8 @@ def _statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
 
 
 def _match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
-    name, codes = f"{pod.metadata.namespace}/{pod.metadata.name}", rule.onExitCodes
+    name = f"{pod.metadata.namespace}/{pod.metadata.name}"
+    codes = rule.onExitCodes
     for status in _statuses(pod) if rule.HasField("onExitCodes") else ():
         code = status.state.terminated.exitCode
         if (
@@ -214,7 +215,8 @@ class Streak:
         """Returns the streak after these endings. A failure that it has seen before adds nothing."""
         streak = self
         for ending in sorted(endings, key=lambda each: _ended_at(each.pod, now)):
-            pod, rounds = ending.pod, streak.rounds + 1
+            pod = ending.pod
+            rounds = streak.rounds + 1
             if ending.verdict is Verdict.SUCCESS:
                 streak = Streak() if _ended_at(pod, now) > streak.failed_at else streak
             elif (

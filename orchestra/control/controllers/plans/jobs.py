@@ -61,7 +61,8 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: Streak, now: int) -> 
         _scale(step, job, tally, active, [pod for pod in terminating if keeps_its_place(job, pod)], now)
     else:
         _conclude(step, decision, active, now, settled=not (active or terminating or step.untrack))
-    status.active, status.terminating = len(active), len(terminating)
+    status.active = len(active)
+    status.terminating = len(terminating)
     status.ready = sum(map(is_ready, active))
     if not active:
         status.ClearField("active")
@@ -74,7 +75,9 @@ def _set_condition(
     found = next((each for each in status.conditions if each.type == type_), None)
     found = found or status.conditions.add(type=type_)
     if found.status != value:
-        found.status, found.reason, found.message = value, reason, message
+        found.status = value
+        found.reason = reason
+        found.message = message
         found.lastProbeTime.seconds = found.lastTransitionTime.seconds = now
 
 

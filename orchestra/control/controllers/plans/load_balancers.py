@@ -65,7 +65,8 @@ def plan(service: core.Service, pool: PoolObserved) -> tuple[list[Address], str]
             [],
             f'The loadBalancerIP "{spec.loadBalancerIP[:64]}" is no {" or ".join(spec.ipFamilies)} address',
         )
-    chosen, why = [], ""
+    chosen = []
+    why = ""
     for version in versions:
         spans = [span for span in pool.spans if span[0].version == version]
         if wished and wished[0].version == version:

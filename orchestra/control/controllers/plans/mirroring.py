@@ -23,7 +23,8 @@ from orchestra.pb import core, discovery
 
 MIRRORED_BY = "endpointslicemirroring-controller.k8s.io"
 SKIP_MIRROR_LABEL = "endpointslice.kubernetes.io/skip-mirror"
-FILLED_BY_LABEL, FILLED_BY = "endpoints.kubernetes.io/managed-by", "endpoint-controller"
+FILLED_BY_LABEL = "endpoints.kubernetes.io/managed-by"
+FILLED_BY = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
 # The most addresses in an Endpoints object that the controller fills, and in each subset that it mirrors.
 ADDRESSES_MAX = 1000
@@ -44,8 +45,10 @@ def filling(
 ) -> Steps[core.Endpoints]:
     """Makes the Endpoints that show a Service's slices. A pod appears once, by its primary address."""
     made = core.Endpoints() if found is None else core.Endpoints(metadata=found.metadata)
-    metadata, labels = made.metadata, labels_of(service)
-    metadata.namespace, metadata.name = service.metadata.namespace, service.metadata.name
+    metadata = made.metadata
+    labels = labels_of(service)
+    metadata.namespace = service.metadata.namespace
+    metadata.name = service.metadata.name
     del labels[SERVICE_NAME_LABEL], labels[MANAGED_BY_LABEL]
     metadata.labels.clear()
     metadata.labels.update(labels | {FILLED_BY_LABEL: FILLED_BY})
@@ -58,7 +61,8 @@ def filling(
             yield
         ports = tuple(port.SerializeToString() for port in part.ports)
         for endpoint in part.endpoints[:] if part.ports or not service.spec.ports else ():
-            conditions, name = endpoint.conditions, endpoint.targetRef.name
+            conditions = endpoint.conditions
+            name = endpoint.targetRef.name
             if conditions.ready or not conditions.terminating:
                 pods.setdefault(name, (not conditions.ready, name, endpoint, part, ports))
     metadata.annotations.pop(OVER_CAPACITY, None)
@@ -96,7 +100,8 @@ def is_too_large(found: core.Endpoints) -> bool:
 
 def mirrors(found: core.Endpoints) -> list[discovery.EndpointSlice]:
     """Builds the slices that mirror an Endpoints object: one for each subset and IP family."""
-    namespace, name = found.metadata.namespace, found.metadata.name
+    namespace = found.metadata.namespace
+    name = found.metadata.name
     slices: list[discovery.EndpointSlice] = []
     for subset in islice(found.subsets, SUBSETS_MIRRORED_MAX):
         by_family = {family: discovery.EndpointSlice(addressType=family) for family in FAMILIES}
@@ -112,7 +117,8 @@ def mirrors(found: core.Endpoints) -> list[discovery.EndpointSlice]:
     # Kubernetes' clients expect a slice named kubernetes.
     stem = name if (namespace, name) == API_SERVICE else f"{name}-{found.metadata.uid[:6]}"
     for index, made in enumerate(slices):
-        made.metadata.namespace, made.metadata.name = namespace, f"{stem}-{index + 1}" if index else stem
+        made.metadata.namespace = namespace
+        made.metadata.name = f"{stem}-{index + 1}" if index else stem
         made.metadata.labels.update(
             {**found.metadata.labels, SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MIRRORED_BY}
         )
@@ -125,7 +131,8 @@ def plan(
 ) -> SlicesPlan:
     """The writes that turn the existing mirrors into the wanted ones."""
     left = {(each.metadata.name, each.addressType): each for each in existing}
-    create, update = [], []
+    create = []
+    update = []
     for made in wanted:
         found = left.pop((made.metadata.name, made.addressType), None)
         if found is None:

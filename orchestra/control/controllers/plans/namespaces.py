@@ -112,7 +112,8 @@ def conditions(
     before = {each.type: each for each in namespace.status.conditions}
     made = [each for each in namespace.status.conditions if each.type not in _WELL]
     for type_, (reason, message) in (_WELL | waiting).items():
-        status, old = str(type_ in waiting), before.get(type_)
+        status = str(type_ in waiting)
+        old = before.get(type_)
         since = old.lastTransitionTime if old is not None and old.status == status else time_from_ns(now_ns)
         made.append(
             core.NamespaceCondition(

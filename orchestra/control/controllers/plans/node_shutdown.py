@@ -35,8 +35,10 @@ def pods_to_evict(
     """
     present = [pod for pod in pods if not is_finished(pod) and not mirrored(pod)]
     ordinary = [pod for pod in present if not is_critical(pod)]
-    due, until_ns = ordinary, deadlines.critical_at_ns
+    due = ordinary
+    until_ns = deadlines.critical_at_ns
     if not ordinary or now_ns >= deadlines.critical_at_ns:
-        due, until_ns = present, deadlines.ends_ns
+        due = present
+        until_ns = deadlines.ends_ns
     left_s = max(1, (until_ns - now_ns) // NS_PER_SECOND)
     return tuple((pod, min(own_grace_seconds(pod), left_s)) for pod in due if not is_deleting(pod))

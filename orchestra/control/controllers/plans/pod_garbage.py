@@ -51,7 +51,8 @@ class FinishedPods:
 
     def changed(self, old: core.Pod | None, new: core.Pod | None) -> bool:
         """Notes a change of a pod. Returns whether the finished pods have changed and are too many."""
-        before, after = _place(old), _place(new)
+        before = _place(old)
+        after = _place(new)
         if before == after:
             return False
         if before is not None:

@@ -59,7 +59,8 @@ def plan_volume(
     `claim` is the claim with the uid in claimRef. `nodes` are the holders of the volume that still have a
     Node.
     """
-    metadata, is_ours = volume.metadata, volumes.is_provisioned(volume)
+    metadata = volume.metadata
+    is_ours = volumes.is_provisioned(volume)
     is_deleted = metadata.HasField("deletionTimestamp")
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
     erases = is_ours and volume.spec.persistentVolumeReclaimPolicy == "Delete"

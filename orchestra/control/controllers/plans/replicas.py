@@ -122,16 +122,19 @@ def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
     """Does what `plan` does, in steps of PODS_A_STEP pods."""
     owner = observed.owner
     deleting = owner.metadata.HasField("deletionTimestamp")
-    wanted, min_ready_seconds = wanted_replicas(owner), int(owner.spec.minReadySeconds)
+    wanted = wanted_replicas(owner)
+    min_ready_seconds = int(owner.spec.minReadySeconds)
     adopt, release, owned, active, terminating, finished, early = (list[core.Pod]() for _ in range(7))
-    counts, due = PodCounts(), list[int | None]()
+    counts = PodCounts()
+    due = list[int | None]()
     if (alike := observed.alike) is not None:
         is_labelled = _has_labels(alike.sample, tuple(owner.spec.template.metadata.labels.items()))
         counts = PodCounts(alike.active, alike.active * is_labelled, alike.ready, alike.ready)
     for number, pods in enumerate(batches(observed.pods, PODS_A_STEP)):
         if number:
             yield
-        claimed, first = claim(owner, pods, lambda pod: not is_finished(pod)), len(active)
+        claimed = claim(owner, pods, lambda pod: not is_finished(pod))
+        first = len(active)
         adopt += claimed.adopt
         release += claimed.release
         owned += claimed.owned

@@ -55,7 +55,8 @@ def _with_defaults(
 
 def _aggregated(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole]) -> list[rbac.PolicyRule]:
     """Only rules of roles that do not aggregate count, so roles that select each other keep no stale rule."""
-    reached, waiting = {role.metadata.name}, [role]
+    reached = {role.metadata.name}
+    waiting = [role]
     while waiting:
         for selector in map(selector_from, waiting.pop().aggregationRule.clusterRoleSelectors):
             for name, other in roles.items():

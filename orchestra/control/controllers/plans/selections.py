@@ -25,7 +25,9 @@ class Selections:
             if not self._selectors[label]:
                 del self._selectors[label]
         if new is not None and keeps_slices(new):
-            namespace, name, selector = new.metadata.namespace, new.metadata.name, dict(new.spec.selector)
+            namespace = new.metadata.namespace
+            name = new.metadata.name
+            selector = dict(new.spec.selector)
             labels = [(namespace, key, value) for key, value in sorted(selector.items())]
             label = self._filed[namespace, name] = min(
                 labels, key=lambda each: len(self._selectors.get(each, ()))
@@ -36,7 +38,8 @@ class Selections:
         """Namespace and name of each Service whose slices are to list the pod."""
         if pod is None or not self._filed:
             return []
-        namespace, labels = pod.metadata.namespace, dict(pod.metadata.labels).items()
+        namespace = pod.metadata.namespace
+        labels = dict(pod.metadata.labels).items()
         return sorted(
             (namespace, name)
             for key, value in labels

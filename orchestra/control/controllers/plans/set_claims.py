@@ -78,7 +78,8 @@ def _split_owners(
     name = owner.metadata.name
     pod_name = f"{name}-{split_ordinal(claim.metadata.name)[1]}"
     own_names = (("apps/v1", "StatefulSet", name), ("v1", "Pod", pod_name))
-    own, others = [], []
+    own = []
+    others = []
     for each in claim.metadata.ownerReferences:
         if (each.apiVersion, each.kind, each.name) in own_names:
             own.append(each)

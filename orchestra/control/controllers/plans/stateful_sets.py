@@ -79,7 +79,8 @@ def revision_of(pod: core.Pod) -> str:
 
 def plan(observed: SetObserved, now_ns: int) -> SetPlan:
     """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
-    owner, seconds = observed.owner, observed.owner.spec.minReadySeconds
+    owner = observed.owner
+    seconds = observed.owner.spec.minReadySeconds
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
     claimed = claim(owner, members)
     ordinals = _Ordinals(
@@ -161,7 +162,8 @@ class _Ordinals:
         owner = self._observed.owner
         if owner.spec.updateStrategy.type != "RollingUpdate":
             return []
-        update, current = self._observed.update.metadata.name, self._observed.current.metadata.name
+        update = self._observed.update.metadata.name
+        current = self._observed.current.metadata.name
         span = _updated_ordinals(owner)
         pods = {n: self.pods[n] for n in sorted(self.pods, reverse=True) if n in span}
         outdated = [n for n, pod in pods.items() if is_active(pod) and revision_of(pod) != update]
@@ -189,9 +191,12 @@ def _updated_ordinals(owner: apps.StatefulSet) -> range:
 
 def new_pod(observed: SetObserved, ordinal: int) -> core.Pod:
     """The pod of an ordinal. Below the partition it has the old template."""
-    owner, revision, template = observed.owner, observed.update, observed.owner.spec.template
+    owner = observed.owner
+    revision = observed.update
+    template = observed.owner.spec.template
     if ordinal not in _updated_ordinals(owner) and (old := template_in(observed.current)) is not None:
-        revision, template = observed.current, old
+        revision = observed.current
+        template = old
     pod = pod_from_template(
         apps.StatefulSet(metadata=owner.metadata, spec=apps.StatefulSetSpec(template=template))
     )
@@ -210,7 +215,8 @@ def status(
 ) -> apps.StatefulSetStatus:
     """Returns the set's new status at the wall time `now_ns`. `pods` are its own after the plan's actions."""
     owner = observed.owner
-    current, update = observed.current.metadata.name, observed.update.metadata.name
+    current = observed.current.metadata.name
+    update = observed.update.metadata.name
     active = [pod for pod in pods if is_active(pod)]
     revisions = [revision_of(pod) for pod in active]
     # Unlike a ReplicaSet, a StatefulSet counts a terminating pod while it is ready, as in Kubernetes.

@@ -29,7 +29,8 @@ def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
     """Returns a node's zone and its allocatable millicores, or None if it is no source of traffic."""
     if node is None or not is_ready(node):
         return None
-    labels, allocatable = node.metadata.labels, node.status.allocatable
+    labels = node.metadata.labels
+    allocatable = node.status.allocatable
     if any(label in labels for label in _CONTROL_PLANE_LABELS):
         return None
     cpu = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
@@ -90,7 +91,8 @@ def _loans(
     while True:
         lender = max(surplus, key=surplus.__getitem__)
         borrower = min(surplus, key=surplus.__getitem__)
-        spare, lacking = surplus[lender], -surplus[borrower]
+        spare = surplus[lender]
+        lacking = -surplus[borrower]
         # A loan crosses zones, so it has to bring both sides clearly nearer to their shares.
         if min(spare, lacking) < 0.5 or max(spare, lacking) < 1:
             return loans

@@ -72,7 +72,8 @@ class SleepReconciler:
 
     def __init__(self, context: ControllerContext, sleepers: Sleepers, use: ServiceUse) -> None:
         self.queue = sleepers.queue
-        self._sleepers, self._use = sleepers, use
+        self._sleepers = sleepers
+        self._use = use
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("sleep-controller")
@@ -83,7 +84,9 @@ class SleepReconciler:
         self._selections = Selections()
         self.surveys = Surveys(use, self._serving_nodes, self.queue.add)
         of = context.informers.of
-        self._pods, self._sets, self._slices = of(POD), of(REPLICA_SET), of(ENDPOINT_SLICE)
+        self._pods = of(POD)
+        self._sets = of(REPLICA_SET)
+        self._slices = of(ENDPOINT_SLICE)
         self._namespaces = of(NAMESPACE)
         self._configurations = (of(MUTATING_WEBHOOK_CONFIGURATION), of(VALIDATING_WEBHOOK_CONFIGURATION))
         others = (self._pods, self._slices, self._namespaces, of(NODE))
@@ -101,7 +104,8 @@ class SleepReconciler:
         return list(self._sleepers.by_uid)
 
     def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
-        name, had_old = (old if new is None else new).metadata.name, bool(self._old_nodes)
+        name = (old if new is None else new).metadata.name
+        had_old = bool(self._old_nodes)
         self._serving_nodes.discard(name)
         self._old_nodes.discard(name)
         # While its agent restarts, a node is not ready, but its kernel goes on carrying connections.
@@ -139,19 +143,22 @@ class SleepReconciler:
     async def reconcile(self, key: str) -> Outcome:
         """Takes the next step of a workload's plan."""
         await self._writes.seen(key, *self.informers)
-        sleeper, now_ns = self._sleepers.by_uid.get(key), self._clock.monotonic_ns()
+        sleeper = self._sleepers.by_uid.get(key)
+        now_ns = self._clock.monotonic_ns()
         if sleeper is None:
             self._known.pop(key, None)
             self.surveys.cancel(key)
             return DONE
         known = self._known.setdefault(key, _Known(Memory(now_ns)))
-        workload, pods = sleeper.workload, self._pods_of(sleeper)
+        workload = sleeper.workload
+        pods = self._pods_of(sleeper)
         observed = self._observe(sleeper, pods)
         parts = frozenset(
             (*sleeper.services, *(pod.metadata.uid for pod in pods)) if observed.is_settled else ()
         )
         if parts != known.parts and not observed.is_asleep:
-            known.memory, known.parts = Memory(now_ns), parts
+            known.memory = Memory(now_ns)
+            known.parts = parts
         plan = sleep.plan(observed, known.memory, now_ns)
         known.memory = plan.memory
         if not observed.is_asleep:
@@ -209,7 +216,8 @@ class SleepReconciler:
 
     def _observe(self, sleeper: Sleeper, pods: Sequence[core.Pod]) -> SleepObserved:
         workload = sleeper.workload
-        uid, namespace = workload.metadata.uid, workload.metadata.namespace
+        uid = workload.metadata.uid
+        namespace = workload.metadata.namespace
         services = [f"{namespace}/{name}" for name in sleeper.services]
         selecting = {name for pod in pods for _, name in self._selections.of(pod)}
         slices = [
@@ -233,7 +241,8 @@ class SleepReconciler:
 
     async def _scale(self, workload: ApiObject, change: Callable[[ApiObject], bool]) -> None:
         """Keeps the manager of spec.replicas, whose next server-side apply would otherwise conflict."""
-        its, how = workload.metadata, WriteOptions(keeps_managers=True)
+        its = workload.metadata
+        how = WriteOptions(keeps_managers=True)
         changed = await self._objects.mutate(
             kind_of(workload), its.namespace, its.name, change, uid=its.uid, how=how
         )
@@ -263,7 +272,8 @@ class SleepReconciler:
 def _is_settled(sleeper: Sleeper, pods: Sequence[core.Pod]) -> bool:
     """Whether all replicas are available, and no rollout is under way."""
     workload = sleeper.workload
-    status, replicas = workload.status, workload.spec.replicas
+    status = workload.status
+    replicas = workload.spec.replicas
     return bool(
         status.observedGeneration >= workload.metadata.generation
         and 0 < replicas == len(pods) == status.availableReplicas

@@ -73,7 +73,8 @@ class Sleepers:
         self.on_service: Callable[[Key], None] = lambda key: None
         self._by_namespace: dict[str, dict[str, Sleeper]] = {}
         self._by_service: dict[Key, dict[str, Sleeper]] = {}
-        self._services, self._sets = informers.of(SERVICE), informers.of(REPLICA_SET)
+        self._services = informers.of(SERVICE)
+        self._sets = informers.of(REPLICA_SET)
         self._pods = informers.of(POD)
         self.informers = (self._services, *map(informers.of, SLEEPING_KINDS))
         self._services.subscribe(self._service_changed)
@@ -104,7 +105,8 @@ class Sleepers:
 
         Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
         """
-        kind, metadata = kind_of(obj), obj.metadata
+        kind = kind_of(obj)
+        metadata = obj.metadata
         if not self.by_uid or kind not in (POD, *SLEEPING_KINDS):
             return ""
         pod = self._pods.get(metadata.namespace, metadata.name) if kind is POD else None
@@ -141,8 +143,11 @@ class Sleepers:
             self._drop(sleeper)
 
     def _keep(self, sleeper: Sleeper, new: ApiObject) -> None:
-        old, uid, namespace = sleeper.workload, new.metadata.uid, new.metadata.namespace
-        sleeper.workload, labels = new, new.spec.template.metadata.labels
+        old = sleeper.workload
+        uid = new.metadata.uid
+        namespace = new.metadata.namespace
+        sleeper.workload = new
+        labels = new.spec.template.metadata.labels
         if uid not in self.by_uid or labels != old.spec.template.metadata.labels:
             self.by_uid[uid] = self._by_namespace.setdefault(namespace, {})[uid] = sleeper
             for service in self._services.list(namespace):
@@ -153,7 +158,8 @@ class Sleepers:
         self.used.set()
 
     def _drop(self, sleeper: Sleeper) -> None:
-        uid, namespace = sleeper.workload.metadata.uid, sleeper.workload.metadata.namespace
+        uid = sleeper.workload.metadata.uid
+        namespace = sleeper.workload.metadata.namespace
         for name in tuple(sleeper.services):
             self._unlink(sleeper, (namespace, name))
         del self.by_uid[uid], self._by_namespace[namespace][uid]
@@ -170,7 +176,8 @@ class Sleepers:
                 self._link(sleeper, new, _selects(new, sleeper.workload.spec.template.metadata.labels))
 
     def _link(self, sleeper: Sleeper, service: core.Service, is_selected: bool) -> None:
-        key, has_address = key_of(service), service.spec.clusterIP != "None"
+        key = key_of(service)
+        has_address = service.spec.clusterIP != "None"
         if not is_selected:
             self._unlink(sleeper, key)
         elif sleeper.services.get(key[1]) != has_address:

@@ -46,7 +46,8 @@ class PodBackoff:
 
     def of(self, owner: ApiObject) -> BackoffState:
         """The present state of an owner. One that wants no pods starts afresh."""
-        uid, now_ns = owner.metadata.uid, self._clock.monotonic_ns()
+        uid = owner.metadata.uid
+        now_ns = self._clock.monotonic_ns()
         condition = next((c for c in owner.status.conditions if c.reason == backoff.REASON), None)
         state = self._states.get(uid)
         if state is None:
@@ -118,7 +119,8 @@ class PodBackoff:
         node = self._nodes.get("", pod.spec.nodeName) if pod.spec.nodeName else None
         if not backoff.ended_early(pod, node, self._clock.wall_ns()):
             return
-        before, cause = self.of(owner), backoff.cause_of(pod, node)
+        before = self.of(owner)
+        cause = backoff.cause_of(pod, node)
         after = backoff.after_early_end(before, self._wanted(owner), cause, self._clock.monotonic_ns())
         self._states[owner.metadata.uid] = after
         if after.round > before.round:

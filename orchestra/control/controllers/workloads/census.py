@@ -12,7 +12,8 @@ from orchestra.store.informer import BY_CONTROLLER, Informer, controller
 _ALIKE: Final = "alike"
 # The index of the pods that are not both active and ready, by one of the two prefixes and their controller.
 _UNSERVING: Final = "unserving"
-_UNREADY, _INACTIVE = "unready/", "inactive/"
+_UNREADY = "unready/"
+_INACTIVE = "inactive/"
 
 
 def _likeness(pod: core.Pod) -> list[str]:
@@ -38,7 +39,8 @@ class PodCensus:
         Returns None if it has no pods, if their labels differ, or if more than `inactive_max` are inactive.
         """
         pods = self._pods
-        total, inactive = pods.count_in(BY_CONTROLLER, uid), pods.count_in(_UNSERVING, _INACTIVE + uid)
+        total = pods.count_in(BY_CONTROLLER, uid)
+        inactive = pods.count_in(_UNSERVING, _INACTIVE + uid)
         if inactive > inactive_max or (sample := pods.one_in(BY_CONTROLLER, uid)) is None:
             return None
         if pods.count_in(_ALIKE, _likeness(sample)[0]) != total:

@@ -91,7 +91,8 @@ class Dependents:
         """Queues the old and the new owner; for an orphan every workload that could adopt it."""
         if not self.owners:
             return
-        keys, orphan = [], None
+        keys = []
+        orphan = None
         for obj in (old, new):
             if obj is None:
                 continue

@@ -76,7 +76,9 @@ class PodControl:
 
     async def _create(self, owner: ApiObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
         """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
-        key, start, size = key_of(owner), 0, 1
+        key = key_of(owner)
+        start = 0
+        size = 1
         # Equal pods are the same message, and share their admission.
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 

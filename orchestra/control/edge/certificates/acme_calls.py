@@ -28,7 +28,10 @@ class AcmeError(Exception):
         hosts: Mapping[str, str] | None = None,
     ) -> None:
         super().__init__(message)
-        self.status, self.retry_after, self.is_over, self.hosts = status, retry_after, is_over, hosts or {}
+        self.status = status
+        self.retry_after = retry_after
+        self.is_over = is_over
+        self.hosts = hosts or {}
 
 
 class Call(Protocol):

@@ -71,7 +71,8 @@ class _Network(client.ClientNetwork):
             body += part
             if len(body) > _ANSWER_BYTES_MAX:
                 raise errors.ClientError(f"its answer has more than {_ANSWER_BYTES_MAX // 1024} KiB")
-        response._content, self.last = bytes(body), response
+        response._content = bytes(body)
+        self.last = response
 
     def post(self, *args: Any, **kwargs: Any) -> requests.Response:
         for _ in range(_NONCE_TRIES):
@@ -157,7 +158,8 @@ class Session:
         self.net.key = account_key = JWK.load(key.encode())
         binding = None
         if binding_id:
-            public, directory = account_key.public_key(), self._client.directory
+            public = account_key.public_key()
+            directory = self._client.directory
             binding = messages.ExternalAccountBinding.from_data(public, binding_id, binding_key, directory)
         asked = messages.NewRegistration.from_data(
             email=email or None, terms_of_service_agreed=True, external_account_binding=binding
@@ -168,7 +170,8 @@ class Session:
             if error.code == "unauthorized" and any(each in _text(error) for each in _ACCOUNT_CLOSED):
                 raise Failure(f"{_text(error)}: {_NEW_ACCOUNT_ADVICE}") from None
             raise
-        found, url = messages.Registration.from_json(answer.json()), answer.headers["Location"]
+        found = messages.Registration.from_json(answer.json())
+        url = answer.headers["Location"]
         status = answer.json().get("status")
         if status in _ACCOUNT_CLOSED:
             raise Failure(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
@@ -223,7 +226,8 @@ class Session:
     def challenges(self, url: str, hosts: list[str]) -> list[tuple[str, str, str]]:
         """The host, the token and the answer of each challenge that the order still needs."""
         self._url = url
-        self._authorizations, self._unanswered = [], []
+        self._authorizations = []
+        self._unanswered = []
         order = self._order()
         if order.status.name in _ORDER_AUTHORIZED:
             # Its authorizations no longer matter, even if they have expired since.
@@ -243,7 +247,8 @@ class Session:
                 self._authorizations.append(each)
                 if offered.status.name not in _CHALLENGE_ANSWERED:
                     self._unanswered.append(offered)
-                token, answer = offered.chall.encode("token"), offered.chall.validation(self.net.key)
+                token = offered.chall.encode("token")
+                answer = offered.chall.validation(self.net.key)
                 answers.append((found.identifier.value, token, answer))
             elif found.status.name != "valid":
                 raise _authorization_failure(found)
@@ -290,7 +295,9 @@ class Session:
     def finish(self, key: str, hosts: list[str]) -> str:
         """Has the certificate issued, unless it is already, and returns its chain."""
         request = x509.load_pem_x509_csr(crypto_util.make_csr(key.encode(), hosts))
-        deadline, number, is_asked = time.monotonic() + _POLL_SECONDS, 0, False
+        deadline = time.monotonic() + _POLL_SECONDS
+        number = 0
+        is_asked = False
         while (order := self._order()).status.name != "valid":
             if order.status.name not in ("pending", *_ORDER_AUTHORIZED):
                 raise _order_failure(order)
@@ -312,7 +319,8 @@ class Session:
             return None, 0
         answer = self.net.get(f"{self._renewal_url()}/{id}").json()
         window = messages.RenewalInfo.from_json(answer).suggested_window
-        start, end = int(window.start.timestamp()), int(window.end.timestamp())
+        start = int(window.start.timestamp())
+        end = int(window.end.timestamp())
         return (start, end) if start < end else None, self.net.retry_after()
 
 

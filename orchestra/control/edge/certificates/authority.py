@@ -52,7 +52,8 @@ async def home_authority(objects: ObjectStore) -> HomeAuthority:
         return {"tls.crt": home.root_certificate(key, HOME_DOMAINS), "tls.key": key}
 
     data = (await _kept(objects, AUTHORITY_SECRET, make)).data
-    root, key = data.get("tls.crt", b""), data.get("tls.key", b"")
+    root = data.get("tls.crt", b"")
+    key = data.get("tls.key", b"")
     try:
         return HomeAuthority(root, key, home.permitted_domains(root, key))
     except BadRequest as error:

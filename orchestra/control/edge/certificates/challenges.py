@@ -63,9 +63,11 @@ async def answering(
         yield
         return
     source = f"Secret/{key[0]}/{key[1]}"
-    fronts, own = _fronts(edge, key[0], [host for host, _, _ in answers]), []
+    fronts = _fronts(edge, key[0], [host for host, _, _ in answers])
+    own = []
     if not fronts:
-        fronts, own = [nodes_front(80)], [routes.Front(name=nodes_front(80), port=80)]
+        fronts = [nodes_front(80)]
+        own = [routes.Front(name=nodes_front(80), port=80)]
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)

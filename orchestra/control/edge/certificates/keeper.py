@@ -50,7 +50,10 @@ class Keeper:
     def __init__(
         self, edge: Edge, askers: Askers, tasks: Supervisor, connect: Connect, resolve: Resolve
     ) -> None:
-        self._edge, self._objects, self._askers, self._tasks = edge, edge.context.objects, askers, tasks
+        self._edge = edge
+        self._objects = edge.context.objects
+        self._askers = askers
+        self._tasks = tasks
         self.queue: WorkQueue[SecretKey] = WorkQueue(rng=self._objects.rng)
         self._secrets = edge.secrets.informer
         self.informers = (self._secrets,)
@@ -136,7 +139,8 @@ class Keeper:
 
     async def _keep(self, key: SecretKey) -> tuple[Standing | None, int | None]:
         """Returns the Secret's standing, and when to look at it again."""
-        asking, now = self._askers.asking(key), self._holders.now()
+        asking = self._askers.asking(key)
+        now = self._holders.now()
         hosts = sorted({host for each in asking for host in each.wishes.secrets[key[1]]})
         asked = asking[0].wishes.issuer
         issuer = wishes.issuer_of(asked, hosts)
@@ -252,7 +256,8 @@ class Keeper:
 
     async def _order(self, key: SecretKey, hosts: frozenset[str]) -> plan.Plan:
         assert self._orders is not None
-        settings, ledger = self._orders.settings, self._orders.ledger
+        settings = self._orders.settings
+        ledger = self._orders.ledger
         wanted = Wanted(*key, hosts, settings.directory, self._read(key)[1], settings.is_limited)
         self.wanted[key] = wanted
         if key in self._retried:

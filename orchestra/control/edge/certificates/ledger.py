@@ -40,7 +40,8 @@ class Ledger(Mapping[str, Record]):
     """The records of one scope, such as an ACME directory. Only the leader can write them."""
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
-        self._store, self._clock = objects.guarded_store, objects.clock
+        self._store = objects.guarded_store
+        self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
         self._records: dict[str, Record] = {}
         self._unwritten: dict[str, None] = {}
@@ -51,7 +52,8 @@ class Ledger(Mapping[str, Record]):
         return self._clock.wall_ns() // NS_PER_SECOND
 
     def __getitem__(self, key: str) -> Record:
-        record, now = self._records[key], self.now()
+        record = self._records[key]
+        now = self.now()
         if record.since > now + _SLACK_SECONDS:
             # Its waits begin again now. They would otherwise last until the clock has caught up.
             record = self._records[key] = record.moved(now - record.since)

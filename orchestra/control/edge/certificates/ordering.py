@@ -69,16 +69,16 @@ class Orders:
     def __init__(
         self, edge: Edge, settings: AcmeSettings, secrets: Secrets, connect: Connect, resolve: Resolve
     ) -> None:
-        self._edge, self._objects, self.settings, self._secrets = (
-            edge,
-            edge.context.objects,
-            settings,
-            secrets,
-        )
-        self._connect, self._resolve = connect, resolve
+        self._edge = edge
+        self._objects = edge.context.objects
+        self.settings = settings
+        self._secrets = secrets
+        self._connect = connect
+        self._resolve = resolve
         self._authority = urlsplit(settings.directory).netloc
         self.ledger = Ledger(self._objects, f"acme/{limits.set_name([settings.directory])}")
-        self._places, self._retry_place = asyncio.Semaphore(_ORDERS_AT_ONCE), asyncio.Lock()
+        self._places = asyncio.Semaphore(_ORDERS_AT_ONCE)
+        self._retry_place = asyncio.Lock()
         # For each certificate, when its time of renewal is to be asked for again, by the loop's clock.
         self._ask_at: dict[str, float] = {}
 
@@ -134,7 +134,8 @@ class Orders:
             await self.ledger.write({AUTHORITY_WAIT: None})
 
     async def _delay(self, key: str, why: str, error: AcmeError | None = None) -> None:
-        retry_after, now = error.retry_after if error else 0, self.ledger.now()
+        retry_after = error.retry_after if error else 0
+        now = self.ledger.now()
         # Attempts that ran at the same time count as one failure.
         if self.ledger.get(key, NOTHING).until <= now + retry_after:
             log.warning("no certificate", why=why)
@@ -143,7 +144,9 @@ class Orders:
     async def _order(
         self, call: Call, wanted: Wanted, hosts: tuple[str, ...], account: bytes, ahead: int
     ) -> None:
-        ledger, key, name = self.ledger, (wanted.namespace, wanted.secret), wanted.order_key
+        ledger = self.ledger
+        key = (wanted.namespace, wanted.secret)
+        name = wanted.order_key
         if ledger.get(name, NOTHING).names != hosts:
             sealed = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await ledger.write(plan.begun(wanted, hosts, sealed, ledger, ledger.now()))
@@ -182,7 +185,8 @@ class Orders:
             await self._delay(plan.order_wait(wanted), f"the Secret cannot be written: {error.message}")
 
     async def _failed(self, wanted: Wanted, hosts: Sequence[str], error: AcmeError) -> None:
-        ledger, failed = self.ledger, {}
+        ledger = self.ledger
+        failed = {}
         blamed = [host for host in hosts if host in error.hosts]
         for host, addresses in zip(blamed, await asyncio.gather(*map(self._resolve, blamed)), strict=True):
             seen = f"it has {', '.join(addresses[:2])}" if addresses else "it has no address"
@@ -231,7 +235,9 @@ class Orders:
         """Keeps the times of renewal current, also against our own clock. It writes only what has changed."""
         while True:
             await asyncio.sleep(_LOOK_SECONDS)
-            now, ledger, wanted = asyncio.get_running_loop().time(), self.ledger, self._secrets.wanted
+            now = asyncio.get_running_loop().time()
+            ledger = self.ledger
+            wanted = self._secrets.wanted
             ours = {key: it.held for key, it in wanted.items() if it.held and it.held.issuer == it.issuer}
             self._ask_at = {held.id: self._ask_at.get(held.id, now) for held in ours.values()}
             if min(self._ask_at.values(), default=now + 1) > now:
@@ -257,7 +263,8 @@ class Orders:
             await asyncio.sleep(_LOOK_SECONDS)
             for key, wanted in list(self._secrets.wanted.items()):
                 for host in wanted.hosts:
-                    name, ledger = plan.host_wait(host), self.ledger
+                    name = plan.host_wait(host)
+                    ledger = self.ledger
                     wait = ledger.get(name, NOTHING)
                     if wait.until <= ledger.now() or wait.failures >= _HURRIED_FAILURES_MAX:
                         continue

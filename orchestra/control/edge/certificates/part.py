@@ -20,7 +20,8 @@ from orchestra.objects.network import gateways, ingress_classes
 from orchestra.store.informer import Informer
 
 _WORKERS: Final = 4
-_GATEWAY, _GATEWAY_CLASS = "Gateway", "GatewayClass"
+_GATEWAY = "Gateway"
+_GATEWAY_CLASS = "GatewayClass"
 
 
 def _spec(obj: ApiObject | None) -> dict[str, object]:
@@ -32,7 +33,8 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Works until it is cancelled. It starts again when the Gateway API's definitions come or go."""
     # No route waits for this part.
     caught_up()
-    kinds, redefined = edge.context.objects.kinds, asyncio.Event()
+    kinds = edge.context.objects.kinds
+    redefined = asyncio.Event()
 
     def kind_changed(kind: Kind) -> None:
         if kind.group == gateways.GROUP and kind.kind in (_GATEWAY, _GATEWAY_CLASS):
@@ -50,12 +52,15 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 
 
 async def _keep(edge: Edge) -> None:
-    context, askers = edge.context, Askers(edge.table)
+    context = edge.context
+    askers = Askers(edge.table)
     async with Supervisor("certificates", rng=context.objects.rng) as tasks:
         keeper = Keeper(edge, askers, tasks, acme_calls.connect, ordering.resolve)
         standings = StandingsReconciler(context, askers, keeper.standings)
-        askers.secret_changed, askers.retried = keeper.changed, keeper.retry
-        askers.object_changed, keeper.standing_changed = standings.queue.add, standings.standing_changed
+        askers.secret_changed = keeper.changed
+        askers.retried = keeper.retry
+        askers.object_changed = standings.queue.add
+        keeper.standing_changed = standings.standing_changed
         with ExitStack() as stack:
             stack.callback(keeper.queue.close)
             stack.callback(standings.queue.close)
@@ -73,8 +78,10 @@ class _Follower:
     """Reads the changed objects into the index, one in each step."""
 
     def __init__(self, edge: Edge, askers: Askers) -> None:
-        self._context, self._askers = edge.context, askers
-        objects, informers = edge.context.objects, edge.context.informers
+        self._context = edge.context
+        self._askers = askers
+        objects = edge.context.objects
+        informers = edge.context.informers
         found = (objects.kinds.in_group(gateways.GROUP, name) for name in (_GATEWAY, _GATEWAY_CLASS))
         # The shared informers have only the metadata of custom objects.
         self._own = {kind.kind: Informer(objects, kind) for kind in found if kind is not None}
@@ -109,7 +116,8 @@ class _Follower:
     async def _read_changed(self) -> None:
         while self._changed:
             del self._changed[ref := next(iter(self._changed))]
-            obj, now = self._caches[ref.kind].get(*ref[1:]), self._context.clock.wall_ns() // NS_PER_SECOND
+            obj = self._caches[ref.kind].get(*ref[1:])
+            now = self._context.clock.wall_ns() // NS_PER_SECOND
             self._askers.put(ref, None if obj is None else Asker(obj, self._wishes(ref, obj)), now)
             await asyncio.sleep(0)
         self._has_changes.clear()
@@ -118,7 +126,8 @@ class _Follower:
         if ref.kind == INGRESS.kind:
             served = ingress_classes.served_names(self._caches[INGRESS_CLASS.kind].list())
             return wishes.of_ingress(obj, ingress_classes.class_of(obj) in served)
-        spec, classes = _spec(obj), self._caches.get(_GATEWAY_CLASS)
+        spec = _spec(obj)
+        classes = self._caches.get(_GATEWAY_CLASS)
         its_class = None if classes is None else classes.get("", str(spec.get("gatewayClassName")))
         is_ours = _spec(its_class).get("controllerName") == gateways.CONTROLLER
         return wishes.of_gateway(spec, ref.namespace, obj.metadata.annotations, is_ours)

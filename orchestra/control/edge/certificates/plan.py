@@ -176,9 +176,12 @@ def plan(wanted: Wanted, records: Records, now: int) -> Plan:
     A host that waits after a failure is left out, so that the others get and keep their certificate. But it
     leaves a certificate that it is already in only when that is about to expire.
     """
-    begun, held = records.get(wanted.order_key), wanted.held
+    begun = records.get(wanted.order_key)
+    held = wanted.held
     waits = _waits(records, (AUTHORITY_WAIT, order_wait(wanted)), ())
-    hosts, later, problems = begun.names if begun else (), [], []
+    hosts = begun.names if begun else ()
+    later = []
+    problems = []
     if not hosts or not wanted.hosts.issuperset(hosts):
         ready = set(wanted.hosts)
         for host in sorted(wanted.hosts):
@@ -240,7 +243,8 @@ def given_up(
     wanted: Wanted, failed: Mapping[str, tuple[str, Sequence[str]]], records: Records, now: int
 ) -> Changes:
     """Ends an order that has issued nothing. failed: the error and the addresses of each host to blame."""
-    order, held = records[wanted.order_key], wanted.held
+    order = records[wanted.order_key]
+    held = wanted.held
     unused = [limits.validations(host) for host in order.names if host not in failed]
     unused += [limits.duplicates(order.names), *limits.of_domains(order.names)]
     changes = limits.returned(records, unused, order.since) | {wanted.order_key: None}

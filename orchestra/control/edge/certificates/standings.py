@@ -19,7 +19,8 @@ from orchestra.store.informer import Informer
 def news(before: Standing | None, now: Standing) -> list[tuple[EventType, str, str]]:
     """The events for a change of a certificate's standing."""
     events: list[tuple[EventType, str, str]] = []
-    secret, hosts = f'the Secret "{now.secret}"', summary(now.hosts).replace(";", ",")
+    secret = f'the Secret "{now.secret}"'
+    hosts = summary(now.hosts).replace(";", ",")
     issuer = "the cluster's authority" if now.issuer == CLUSTER else urlsplit(now.issuer).netloc
     is_new = before is None or before[2:5] != now[2:5]
     if is_new and now.expires and now.issuer:
@@ -49,7 +50,9 @@ class StandingsReconciler:
     ) -> None:
         self.queue: WorkQueue[Ref] = WorkQueue(rng=context.objects.rng)
         self.informers: tuple[Informer, ...] = ()
-        self._objects, self._askers, self._standings = context.objects, askers, standings
+        self._objects = context.objects
+        self._askers = askers
+        self._standings = standings
         self._recorder = context.recorder("certificates")
         # What was told of an object whose cache may not show it yet, or which refuses the annotation.
         self._told: dict[Ref, tuple[str, list[Standing]]] = {}
@@ -65,10 +68,12 @@ class StandingsReconciler:
 
     async def reconcile(self, key: Ref) -> Outcome:
         """Records what is news, and writes the annotation if it differs."""
-        asker, (uid, told) = self._askers.objects.get(key), self._told.pop(key, ("", []))
+        asker = self._askers.objects.get(key)
+        (uid, told) = self._told.pop(key, ("", []))
         if asker is None:
             return DONE
-        its, wishes = asker.obj.metadata, asker.wishes
+        its = asker.obj.metadata
+        wishes = asker.wishes
         before = {each.secret: each for each in (told if uid == its.uid else read_standings(its.annotations))}
         standings = [Standing("", problem=summary(wishes.problems))] if wishes.problems else []
         for name, hosts in sorted(wishes.secrets.items()):

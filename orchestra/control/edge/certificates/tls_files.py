@@ -35,7 +35,8 @@ def held_of(checked: Checked, issuer: str) -> Held:
 
 def is_ours(secret: core.Secret) -> bool:
     """Whether we made the Secret, and no user has put a certificate into it since, even without its key."""
-    annotations, chain = secret.metadata.annotations, secret.data.get("tls.crt", b"")
+    annotations = secret.metadata.annotations
+    chain = secret.data.get("tls.crt", b"")
     is_replaced = b"-----BEGIN" in chain and annotations.get(WRITTEN) != hashlib.sha256(chain).hexdigest()
     return WRITTEN in annotations and not is_replaced and not is_for_cert_manager(annotations)
 

@@ -54,7 +54,8 @@ class _Planning:
     """Tells a planner of each change, and lets it take one step at a time."""
 
     def __init__(self, edge: Edge, caches: Mapping[str, Informer]) -> None:
-        self._edge, self._caches = edge, caches
+        self._edge = edge
+        self._caches = caches
         self._services, self._namespaces, self._cidrs = map(
             edge.context.informers.of, (SERVICE, NAMESPACE, SERVICE_CIDR)
         )

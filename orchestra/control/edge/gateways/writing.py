@@ -37,7 +37,8 @@ _RETRY_NS: Final = 10 * NS_PER_SECOND
 def own_class(kind: Kind) -> ApiObject:
     """The GatewayClass that every cluster with the definitions has."""
     made = kind.new()
-    made.apiVersion, made.metadata.name = f"{GROUP}/v1", CLASS
+    made.apiVersion = f"{GROUP}/v1"
+    made.metadata.name = CLASS
     made.content = encoded_content({"spec": {"controllerName": CONTROLLER}})
     return made
 
@@ -51,7 +52,8 @@ def service_name(gateway: str) -> str:
 
 
 def _service_metadata(gateway: Given) -> meta.ObjectMeta:
-    given, name = gateway.spec.get("infrastructure", {}), gateway.ref.name
+    given = gateway.spec.get("infrastructure", {})
+    name = gateway.ref.name
     named = {} if label_value(name) else {f"{GROUP}/gateway-name": name}
     owner = meta.OwnerReference(
         apiVersion=f"{GROUP}/v1", kind=GATEWAY, name=name, uid=gateway.metadata.uid, controller=True
@@ -73,7 +75,9 @@ class StatusReconciler:
     ) -> None:
         self.queue = queue
         self.informers = edge.services.informers
-        self._edge, self._planner, self._caches = edge, planner, caches
+        self._edge = edge
+        self._planner = planner
+        self._caches = caches
         self._objects = edge.context.objects
 
     def all_keys(self) -> list[Ref]:
@@ -82,7 +86,8 @@ class StatusReconciler:
 
     async def reconcile(self, key: Ref) -> Outcome:
         """Writes what differs from an object's plan. A plan that is outdated queues its key again."""
-        if (cache := self._caches.get(key.kind)) is None or self._planner.is_due(key):
+        cache = self._caches.get(key.kind)
+        if cache is None or self._planner.is_due(key):
             return DONE
         obj = cache.get(key.namespace, key.name)
         now = format_seconds(self._objects.clock.wall_ns() // NS_PER_SECOND)
@@ -95,8 +100,10 @@ class StatusReconciler:
         elif key.kind == GATEWAY_CLASS:
             await self._keep_class(key, obj, now)
         else:
-            plan, source = self._planner.routes.get(key), str(key)
-            refusal, losses = self._edge.proxies.refusal(source), self._edge.table.losses(source)
+            plan = self._planner.routes.get(key)
+            source = str(key)
+            refusal = self._edge.proxies.refusal(source)
+            losses = self._edge.table.losses(source)
             await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
         return DONE
 
@@ -120,7 +127,8 @@ class StatusReconciler:
         if obj is None or plan is None or obj.metadata.HasField("deletionTimestamp"):
             return DONE
         service = await self._keep_service(plan) if plan.fronts else ""
-        proxies, fronts = self._edge.proxies, (*plan.fronts.values(), *plan.shared.values())
+        proxies = self._edge.proxies
+        fronts = (*plan.fronts.values(), *plan.shared.values())
         serving = {front.name: proxies.serving(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
         is_known = all(each.is_known for each in serving.values())
@@ -145,7 +153,8 @@ class StatusReconciler:
 
     async def _keep_service(self, plan: GatewayPlan) -> core.Service | str:
         """Returns a Gateway's Service, or why it was refused."""
-        metadata, wished = _service_metadata(plan.given), plan.wished[0] if plan.wished else ""
+        metadata = _service_metadata(plan.given)
+        wished = plan.wished[0] if plan.wished else ""
         try:
             return await self._edge.services.keep(metadata, [*plan.fronts.values()], wished)
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:

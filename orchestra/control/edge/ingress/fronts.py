@@ -102,7 +102,8 @@ class FrontsReconciler:
 
     async def reconcile(self, key: Key) -> Outcome:
         """Stores the default certificate unless a user has, or keeps the Service."""
-        edge, metadata = self._edge, meta.ObjectMeta(namespace=key[0], name=key[1])
+        edge = self._edge
+        metadata = meta.ObjectMeta(namespace=key[0], name=key[1])
         try:
             if key == SECRET_KEY:
                 await self._keep_secret()

@@ -14,7 +14,8 @@ from orchestra.control.edge.ingress.status import StatusReconciler
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Serves the Ingresses until it is cancelled."""
     context = edge.context
-    fronts, status = FrontsReconciler(edge), StatusReconciler(edge)
+    fronts = FrontsReconciler(edge)
+    status = StatusReconciler(edge)
     routing = RoutingReconciler(edge, fronts, status)
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:

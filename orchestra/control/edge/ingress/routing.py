@@ -35,7 +35,8 @@ _Need = tuple[str, str, str]
 
 
 def _needs(ingress: networking.Ingress) -> tuple[_Need, ...]:
-    spec, namespace = ingress.spec, ingress.metadata.namespace
+    spec = ingress.spec
+    namespace = ingress.metadata.namespace
     backends = [path.backend for rule in spec.rules for path in rule.ingressRuleValue.http.paths]
     found = [
         *(("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)),
@@ -55,7 +56,9 @@ class RoutingReconciler:
             edge.secrets.informer,
         )
         self._ingresses, self._classes, self._services, _ = self.informers
-        self._edge, self._fronts, self._status = edge, fronts, status
+        self._edge = edge
+        self._fronts = fronts
+        self._status = status
         self._served_classes = served_names(self._classes.list())
         # For each served Ingress: what it needs, and the hosts that it has a usable certificate for.
         self._needs: dict[Key, tuple[_Need, ...]] = {}
@@ -130,7 +133,8 @@ class RoutingReconciler:
                 self.caught_up.set()
 
     async def _serve(self, key: Key, ingress: networking.Ingress) -> Outcome:
-        translation, certificates = too_large(ingress), {}
+        translation = too_large(ingress)
+        certificates = {}
         self._depend(key, _needs(ingress) if translation is None else ())
         if translation is None:
             certificates = await self._certificates(ingress)
@@ -162,7 +166,8 @@ class RoutingReconciler:
     async def _translate(
         self, key: Key, ingress: networking.Ingress, certificates: dict[str, Checked | str]
     ) -> Translation:
-        services, secured = {}, set()
+        services = {}
+        secured = set()
         for kind, namespace, name in self._needs[key]:
             if kind == "service" and (service := self._services.get(namespace, name)) is not None:
                 services[name] = service

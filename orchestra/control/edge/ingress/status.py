@@ -32,7 +32,8 @@ SETTLE_SECONDS_EACH: Final = 0.01
 SETTLE_SECONDS_MAX: Final = 30.0
 # After so many restarts of that wait they are written all the same.
 _SETTLE_TRIES: Final = 10
-_SWEEP_BATCH, _SWEEP_PAUSE_SECONDS = 20, 0.1
+_SWEEP_BATCH = 20
+_SWEEP_PAUSE_SECONDS = 0.1
 # How long the address of a new Ingress waits for the nodes to serve it.
 _APPLY_SECONDS: Final = 3.0
 # How long a problem has to last for an event. A chart's Service or Secret may come just after its Ingress.
@@ -133,7 +134,8 @@ class StatusReconciler:
             self._has_new.set()
             if is_first:
                 self._look()
-        served.problems, served.is_refused = tuple(translation.problems[:_EVENTS_MAX]), translation.is_refused
+        served.problems = tuple(translation.problems[:_EVENTS_MAX])
+        served.is_refused = translation.is_refused
         served.certificates = tuple(each.name for each in translation.routes.certificates)
         if served.is_applied:
             self.queue.add(key)
@@ -177,7 +179,8 @@ class StatusReconciler:
         """Finds out how the Ingresses are reached now."""
         before, self._reach = self._reach, None
         if self._served:
-            http, https = self._edge.proxies.serving(HTTP), self._edge.proxies.serving(HTTPS)
+            http = self._edge.proxies.serving(HTTP)
+            https = self._edge.proxies.serving(HTTPS)
             service = self._services.get(*SERVICE_KEY)
             if http.is_known and https.is_known:
                 self._reach = reach_of(http, https, service if service and is_ours(service) else None)
@@ -219,14 +222,16 @@ class StatusReconciler:
                     queued = 0
 
     def _is_outdated(self, key: Key) -> bool:
-        served, ingress = self._served.get(key), self._ingresses.get(*key)
+        served = self._served.get(key)
+        ingress = self._ingresses.get(*key)
         if served is None or ingress is None or self._reach is None:
             return False
         status, problems = self._wanted(key, served, self._reach)
         return not _same(ingress.status, status) or frozenset(problems) != served.told
 
     def _wanted(self, key: Key, served: _Served, reach: Reach) -> Reach:
-        source, proxies = source_of(*key), self._edge.proxies
+        source = source_of(*key)
+        proxies = self._edge.proxies
         why = proxies.refusal(source)
         problems = [*served.problems, *reach.problems]
         if why:
@@ -244,7 +249,8 @@ class StatusReconciler:
 
     async def reconcile(self, key: Key) -> Outcome:
         """Writes the status if it differs, and tells of new problems."""
-        ingress, served = self._ingresses.get(*key), self._served.get(key)
+        ingress = self._ingresses.get(*key)
+        served = self._served.get(key)
         if served is None:
             await self._clear(key, ingress)
             return DONE
@@ -280,7 +286,8 @@ class StatusReconciler:
         self, key: Key, ingress: networking.Ingress, served: _Served, problems: tuple[Problem, ...]
     ) -> None:
         """Records each problem once, and the end of the last one."""
-        present, now = frozenset(problems), asyncio.get_running_loop().time()
+        present = frozenset(problems)
+        now = asyncio.get_running_loop().time()
         if present - served.told:
             if served.noticed is None:
                 served.noticed = now
@@ -292,7 +299,8 @@ class StatusReconciler:
                 self._recorder.record(ingress, "Warning", *problem)
         if served.told and not present:
             self._recorder.record(ingress, "Normal", "Served", "All rules are served")
-        served.told, served.noticed = present, None
+        served.told = present
+        served.noticed = None
 
 
 def _same(one: networking.IngressStatus, other: networking.IngressStatus) -> bool:

@@ -26,14 +26,16 @@ from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 
-HTTP, HTTPS = nodes_front(80), nodes_front(443)
+HTTP = nodes_front(80)
+HTTPS = nodes_front(443)
 # The limits of one Ingress.
 PATHS_MAX: Final = 5000
 SECRETS_MAX: Final = 1000
 PATH_LENGTH_MAX: Final = 1024
 
 # In RE2's instructions, each of which takes half a microsecond to compile. A usual pattern has fifty.
-_PATTERN_INSTRUCTIONS_MAX, _INSTRUCTIONS_MAX = 10_000, 1_000_000
+_PATTERN_INSTRUCTIONS_MAX = 10_000
+_INSTRUCTIONS_MAX = 1_000_000
 CHALLENGES: Final = "/.well-known/acme-challenge"
 _IS_PATTERN: Final = re.compile(r"[\\\[\](){}*+?|^$]")
 
@@ -119,7 +121,9 @@ class _Translator:
     def __init__(self, ingress: networking.Ingress, facts: Facts) -> None:
         # The names that `orchestra up` guesses give way to a user's own, although those are younger.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
-        self._its, self._spec, self._facts = ingress.metadata, ingress.spec, facts
+        self._its = ingress.metadata
+        self._spec = ingress.spec
+        self._facts = facts
         self._source = source_of(self._its.namespace, self._its.name)
         self._settings: Settings = settings_of(self._its.annotations)
         self._instructions = 0
@@ -188,7 +192,8 @@ class _Translator:
             rules[other] = [_Unranked(rule, Tier.DEFAULT)]
 
     def _path_rule(self, given: networking.HTTPIngressPath) -> routes.Rule | None:
-        text, target = given.path, self._settings.rewrite_target
+        text = given.path
+        target = self._settings.rewrite_target
         if len(text) > PATH_LENGTH_MAX or not text.isprintable() or " " in text:
             why = f"has a space, a control character, or more than {PATH_LENGTH_MAX} characters"
             self._warn("InvalidPath", f"The path {text[:64]!r} answers 503: it {why}")
@@ -231,13 +236,12 @@ class _Translator:
             rule.filters.path.whole = "/" + re.sub(r"\$[1-9]", "", target).removeprefix("/")
 
     def _rule(self, match: routes.Match, backend: networking.IngressBackend) -> routes.Rule:
-        rule, settings = routes.Rule(source=self._source, path=match), self._settings
+        rule = routes.Rule(source=self._source, path=match)
+        settings = self._settings
         if settings.refusals:
             # The path stays taken, because a shorter one may lead to the same application unprotected.
-            rule.answer.status, rule.answer.text = (
-                503,
-                "The Ingress for this path is refused: see its events.\n",
-            )
+            rule.answer.status = 503
+            rule.answer.text = "The Ingress for this path is refused: see its events.\n"
         elif (url := settings.redirect) is not None:
             path = routes.PathChange(whole=url.path) if url.path else None
             status = settings.redirect_code
@@ -245,7 +249,8 @@ class _Translator:
                 routes.Redirect(status=status, scheme=url.scheme, host=url.host, port=url.port, path=path)
             )
         elif (port := self._port(backend)) is None:
-            rule.answer.status, rule.answer.text = 503, "The backend for this path does not exist.\n"
+            rule.answer.status = 503
+            rule.answer.text = "The backend for this path does not exist.\n"
         else:
             spoken = (settings.backend_protocol or port.appProtocol).lower()
             protocol = PROTOCOLS.get(spoken, routes.Backend.HTTP)
@@ -256,7 +261,8 @@ class _Translator:
                 protocol=protocol,
                 weight=1,
             )
-            rule.grpc, rule.timeout_ms = spoken.startswith("grpc"), settings.timeout_seconds * 1000
+            rule.grpc = spoken.startswith("grpc")
+            rule.timeout_ms = settings.timeout_seconds * 1000
             if settings.upstream_host:
                 rule.filters.host = settings.upstream_host
             if settings.forwarded_prefix:
@@ -271,7 +277,8 @@ class _Translator:
             its = backend.resource
             self._warn("UnsupportedBackend", f'The backend {its.kind} "{its.name}" is not a Service')
             return None
-        name, wanted = backend.service.name, backend.service.port
+        name = backend.service.name
+        wanted = backend.service.port
         service = self._facts.services.get(name)
         if service is None:
             where = f'the namespace "{self._its.namespace}"'

@@ -25,9 +25,11 @@ async def look_back(
     history: History, objects: ObjectStore, request: pb.HistoryRequest, now: float
 ) -> pb.HistoryResponse:
     """Returns the history that the current caller has asked for."""
-    name, rights = Name.in_ref(request.subject), Rights()
+    name = Name.in_ref(request.subject)
+    rights = Rights()
     lifetimes = Lifetimes(objects)
-    since, until = request.since, request.until or math.inf
+    since = request.since
+    until = request.until or math.inf
     is_namespace = (name.group, name.kind) == ("", kinds.NAMESPACE.kind)
     namespace = name.name if is_namespace else name.namespace
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)

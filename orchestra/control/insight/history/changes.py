@@ -60,7 +60,8 @@ class Changes(Plugin):
         self._noted: list[_Change] = []
         self._uncounted = 0
         self._is_filled = asyncio.Event()
-        self._comparisons, self._compared_ns = float(_COMPARED_BURST), clock.monotonic_ns()
+        self._comparisons = float(_COMPARED_BURST)
+        self._compared_ns = clock.monotonic_ns()
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return kind not in _ROUTINE and subresource not in _ROUTINE_PARTS
@@ -74,12 +75,16 @@ class Changes(Plugin):
             self._uncounted += 1
             return
         if request.operation is CREATE:
-            reason, versions = "Created", None
+            reason = "Created"
+            versions = None
         elif request.operation is DELETE:
-            reason, versions = "Deleted", None
+            reason = "Deleted"
+            versions = None
         else:
-            reason, versions = "Changed", (request.old, obj) if self._may_compare() else None
-        now_ns, revision = self._clock.wall_ns(), int(obj.metadata.resourceVersion or 0)
+            reason = "Changed"
+            versions = (request.old, obj) if self._may_compare() else None
+        now_ns = self._clock.wall_ns()
+        revision = int(obj.metadata.resourceVersion or 0)
         self._noted.append(
             _Change(now_ns, revision, user.name, reason, Name.of(obj), controller_of(obj), versions)
         )
@@ -87,7 +92,8 @@ class Changes(Plugin):
     def _may_compare(self) -> bool:
         now_ns = self._clock.monotonic_ns()
         earned = (now_ns - self._compared_ns) / NS_PER_SECOND * _COMPARED_PER_SECOND
-        self._comparisons, self._compared_ns = min(_COMPARED_BURST, self._comparisons + earned), now_ns
+        self._comparisons = min(_COMPARED_BURST, self._comparisons + earned)
+        self._compared_ns = now_ns
         may = self._comparisons >= 1
         self._comparisons -= may
         return may

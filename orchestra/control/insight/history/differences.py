@@ -37,7 +37,8 @@ def changed_fields(old: dict[str, Any], new: dict[str, Any], *, with_values: boo
 def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[str, Any, Any]]:
     if old == new or path in _NOISE:
         return
-    before, after = _parts(path, old), _parts(path, new)
+    before = _parts(path, old)
+    after = _parts(path, new)
     if before is None or after is None or depth >= _DEPTH_MAX or not (before or after):
         yield path, old, new
     elif before == after:

@@ -79,7 +79,8 @@ class Marker:
 
     def add(self, mark: pb.Mark) -> None:
         """Adds a mark, with the application to which its subject belongs."""
-        name, find = Name.in_ref(mark.subject), self._informers.find
+        name = Name.in_ref(mark.subject)
+        find = self._informers.find
         if mark.HasField("application"):
             name = Name.in_ref(mark.application)
         elif (name.group, name.kind) == ("", kinds.POD.kind) and (
@@ -119,7 +120,8 @@ class Marker:
             if old is not None:
                 self._rolling.pop(old.metadata.uid, None)
             return
-        uid, template = new.metadata.uid, new.spec.template
+        uid = new.metadata.uid
+        template = new.spec.template
         if old.metadata.generation != new.metadata.generation and not same_template(
             old.spec.template, template
         ):

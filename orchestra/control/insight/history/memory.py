@@ -57,7 +57,9 @@ class History:
 
     async def parts(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         """Yields all marks and the samples from a time on, and then whatever is added. Endless."""
-        changed, serial, sent = asyncio.Event(), 0, -1
+        changed = asyncio.Event()
+        serial = 0
+        sent = -1
         self._waiters.add(changed)
         try:
             yield pb.HistoryPart(begins=self.begins)
@@ -77,15 +79,18 @@ class History:
             self._waiters.discard(changed)
 
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
-        part, size = pb.HistoryPart(), 0
+        part = pb.HistoryPart()
+        size = 0
         for subject in self.shelf.subjects(with_pods=True):
             await give_way()
-            if (series := self.shelf.get(subject)) is not None and series.newest >= since:
+            series = self.shelf.get(subject)
+            if series is not None and series.newest >= since:
                 kind, namespace, name = subject
                 packed = series.between(since)
                 part.series.add(kind=kind, namespace=namespace, name=name, samples=packed)
                 if (size := size + len(packed) + 400) >= _PART_BYTES:
                     yield part
-                    part, size = pb.HistoryPart(), 0
+                    part = pb.HistoryPart()
+                    size = 0
         if size:
             yield part

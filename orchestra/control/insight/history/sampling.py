@@ -35,16 +35,20 @@ class Sampler:
 
     async def run(self) -> None:
         """Samples until it is cancelled."""
-        loop, began, pause = asyncio.get_running_loop(), asyncio.get_running_loop().time(), _FIRST_SECONDS
+        loop = asyncio.get_running_loop()
+        began = asyncio.get_running_loop().time()
+        pause = _FIRST_SECONDS
         while True:
             pause = min(pause, self._interval_seconds)
             await asyncio.sleep(began + pause - loop.time())
-            began, pause = loop.time(), pause * 2
+            began = loop.time()
+            pause = pause * 2
             await self.sample()
 
     async def sample(self) -> None:
         """Makes one round over all nodes."""
-        loop, self._sums = asyncio.get_running_loop(), {}
+        loop = asyncio.get_running_loop()
+        self._sums = {}
         began = loop.time()
         for number, nodes in enumerate(
             batches(self._hub.informers.of(kinds.NODE).names(), _NODES_PER_SECOND)
@@ -66,7 +70,8 @@ class Sampler:
             return
         report = await self._hub.usage_queries.ask(session, metrics.READINGS)
         readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
-        now, pods = self._now(), self._hub.informers.of(kinds.POD)
+        now = self._now()
+        pods = self._hub.informers.of(kinds.POD)
         own = Sample(now)
         if (beat := self._hub.usage(node)) is not None:
             own = Sample(now, beat.cpu_millis / 1000, beat.memory_bytes)
@@ -82,7 +87,8 @@ class Sampler:
         self._add_to(CLUSTER, own)
 
     def _add_pod(self, reading: metrics.Reading, sample: Sample) -> None:
-        namespace, informers = reading.namespace, self._hub.informers
+        namespace = reading.namespace
+        informers = self._hub.informers
         self._history.shelf.add((POD_KIND, namespace, reading.name), pack(sample))
         self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
         owner = Name(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)

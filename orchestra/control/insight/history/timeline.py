@@ -45,8 +45,10 @@ class Timeline:
 
     def add(self, mark: pb.Mark) -> None:
         """Adds a mark, in the place of an earlier one with its id."""
-        ring, encoded = self._rings[_ring_of(mark)], mark.SerializeToString()
-        if (known := ring.marks.get(mark.id)) is not None and known[1] >= mark.time:
+        ring = self._rings[_ring_of(mark)]
+        encoded = mark.SerializeToString()
+        known = ring.marks.get(mark.id)
+        if known is not None and known[1] >= mark.time:
             return
         ring.drop(mark.id)
         self.serial += 1

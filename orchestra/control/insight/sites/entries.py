@@ -123,7 +123,9 @@ class EntryChecks:
         return self._now_ns < time_ns(obj.metadata.creationTimestamp) + age_ns
 
     def _ingress(self, ingress: networking.Ingress) -> Entry:
-        name, addresses, its_class = Name.of(ingress), addresses_of(ingress), class_of(ingress)
+        name = Name.of(ingress)
+        addresses = addresses_of(ingress)
+        its_class = class_of(ingress)
         entry = Entry(name, rules=rules_of_ingress(ingress), is_ours=its_class in self._served_classes)
         if not entry.is_ours:
             entry.summary = f'Its class "{its_class}" belongs to another controller, which is not checked.'
@@ -187,7 +189,8 @@ class EntryChecks:
 
     async def _gateway(self, obj: ApiObject) -> _Gateway:
         content = content_of(obj)
-        spec, status = content["spec"], content.get("status", {})
+        spec = content["spec"]
+        status = content.get("status", {})
         classes = self._caches.get(GATEWAY_CLASS)
         its_class = None if classes is None else classes.get("", spec["gatewayClassName"])
         is_ours = its_class is not None and content_of(its_class)["spec"]["controllerName"] == CONTROLLER
@@ -218,7 +221,8 @@ class EntryChecks:
         return _Gateway(entry, listeners, general)
 
     def _listener(self, gateway: ApiObject, given: Json, status: Json, *, is_ours: bool) -> _Listener:
-        name, hostname = str(given["name"]), str(given.get("hostname", ""))
+        name = str(given["name"])
+        hostname = str(given.get("hostname", ""))
         if (failed := self._failed(gateway, status, ("Accepted", "Programmed", "ResolvedRefs"))) is not None:
             failed = replace(failed, text=f'The listener "{name}" does not work. {failed.text}')
             return _Listener(name, hostname, int(given["port"]), (), [failed])
@@ -253,8 +257,10 @@ class EntryChecks:
         return self._gateways[key]
 
     async def _route(self, obj: ApiObject) -> Entry:
-        content, name = content_of(obj), Name.of(obj)
-        spec, statuses = content["spec"], content.get("status", {}).get("parents", ())
+        content = content_of(obj)
+        name = Name.of(obj)
+        spec = content["spec"]
+        statuses = content.get("status", {}).get("parents", ())
         entry = Entry(name, rules=rules_of_route(name.namespace, spec))
         hostnames = [str(each) for each in spec.get("hostnames") or ("",)]
         hosts = dict.fromkeys(filter(None, hostnames))
@@ -267,7 +273,8 @@ class EntryChecks:
             if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) != (GROUP, GATEWAY):
                 continue
             key = _parent_key(parent, name.namespace)
-            gateway, what = await self._parent(key[:2]), f"Gateway {key[0]}/{key[1]}"
+            gateway = await self._parent(key[:2])
+            what = f"Gateway {key[0]}/{key[1]}"
             status: Json = next(
                 (it for it in statuses if _parent_key(it["parentRef"], name.namespace) == key), {}
             )

@@ -77,7 +77,8 @@ class SiteMonitor:
         async with self._sweeping:
             if self._began > asked or loop.time() < self._rested_at:
                 return
-            began, used = loop.time(), time.thread_time()
+            began = loop.time()
+            used = time.thread_time()
             await self._keep(await self._sweep(sockets_seconds))
             self._began = began
             self._sweep_seconds = loop.time() - began

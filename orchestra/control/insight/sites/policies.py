@@ -75,6 +75,7 @@ class ProxyPolicies:
         edge = self._sources.edge()
         chosen = [] if edge is None else edge.proxies.chosen
         for name in chosen:
-            if (node := self._informers.find(kinds.NODE, "", name)) is not None and node.spec.podCIDRs:
+            node = self._informers.find(kinds.NODE, "", name)
+            if node is not None and node.spec.podCIDRs:
                 return next(node_ends(node), PROXY_END)
         return PROXY_END

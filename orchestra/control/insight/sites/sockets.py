@@ -89,7 +89,8 @@ class SocketCache:
         report = await self._hub.usage_queries.ask_sockets(session, [pod.uid for pod in pods])
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:
-            if (answer := answers.get(pod.uid)) is not None and pod in self._asked:
+            answer = answers.get(pod.uid)
+            if answer is not None and pod in self._asked:
                 self._measured[pod] = Measured(time_ns, answer.listening, answer.is_shared)
             elif report is not None:
                 self._measured.pop(pod, None)

@@ -165,7 +165,8 @@ class Chain:
         await self._claims_of(pod, depth + 1)
 
     async def _unplaced(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
-        if not (message := unplaced_message(pod)) and not pod.spec.schedulingGates:
+        message = unplaced_message(pod)
+        if not message and not pod.spec.schedulingGates:
             return
         if (advice := await self._advise(pod)) is None:
             nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
@@ -176,7 +177,8 @@ class Chain:
         step.advice.extend(advice.advice)
 
     async def _claims_of(self, pod: core.Pod, depth: int) -> None:
-        kind, namespace = kinds.PERSISTENT_VOLUME_CLAIM, pod.metadata.namespace
+        kind = kinds.PERSISTENT_VOLUME_CLAIM
+        namespace = pod.metadata.namespace
         for name in (
             volumes.claim_names(pod)[:_FAULTS_MAX] if await self._rights.lists(kind, namespace) else ()
         ):
@@ -226,7 +228,8 @@ def _workload_text(obj: ApiObject, verdict: states.Verdict, ready: int) -> str:
         return f"It has failed. {sentence(end.message or end.reason)}"
     if kind in (kinds.JOB, kinds.CRON_JOB) or verdict.state in (pb.IDLE, pb.LEAVING):
         return f"{verdict.status}."
-    wanted, updated = progress_of(obj).wanted, states.updated_pods(obj)
+    wanted = progress_of(obj).wanted
+    updated = states.updated_pods(obj)
     who = f"Revision {revision_of(obj)}" if kind is kinds.REPLICA_SET and revision_of(obj) else "It"
     parts = [
         f"{who} wants {counted(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."

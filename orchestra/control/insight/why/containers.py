@@ -64,7 +64,8 @@ def _explain(
     events: Sequence[pb.Mark],
 ) -> bool:
     """Fills a step, and returns whether there is anything to say of the container."""
-    state, waiting = status.state, status.state.waiting
+    state = status.state
+    waiting = status.state.waiting
     ended = state.terminated if state.HasField("terminated") else status.lastState.terminated
     probe = next((each.text for each in events if each.reason == "Unhealthy"), "")
     if state.HasField("terminated") and ended.reason == "Completed" and not status.restartCount:
@@ -81,7 +82,8 @@ def _explain(
         step.text = f"It cannot be started. {sentence(waiting.message or waiting.reason)}"
     elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
         step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
-        step.state, step.log = pb.BAD if probe else pb.BUSY, "current"
+        step.state = pb.BAD if probe else pb.BUSY
+        step.log = "current"
     elif state.HasField("terminated") or status.lastState.HasField("terminated"):
         _explain_end(step, pod, spec, status, ended, application)
         if "Liveness" in probe or "Startup" in probe:

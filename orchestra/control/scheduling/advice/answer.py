@@ -98,12 +98,14 @@ def examine(model: Model, subject: Subject, uid: str = "") -> Answer:
 
 def advise(model: Model, answer: Answer, usages: Usages) -> None:
     """Adds the measurements and the advice to the answer for a pod that gets no node."""
-    subject, nearest = answer.subject, answer.nearest
+    subject = answer.subject
+    nearest = answer.nearest
     for resource in {reason.key for each in nearest.values() for reason in each if reason.kind == "resource"}:
         if use := use_of(resource, (*subject.placed, *subject.outdated), usages):
             answer.uses[resource] = use
     search = Search(model, subject, answer.outcome, usages)
-    answer.advice, answer.is_cut_short = search.run(answer.holds, nearest), search.is_cut_short
+    answer.advice = search.run(answer.holds, nearest)
+    answer.is_cut_short = search.is_cut_short
 
 
 def _nodes(model: Model, pod: core.Pod, shape: PodShape) -> list[NodeAnswer]:

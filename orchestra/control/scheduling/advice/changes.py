@@ -70,7 +70,8 @@ def commands_of(subject: Subject, changes: Sequence[Change], namespace: str) -> 
 
     `namespace` is the one that commands need not name.
     """
-    lines, by_hand = [change.command for change in changes if change.command], ""
+    lines = [change.command for change in changes if change.command]
+    by_hand = ""
     edits = [change.edit for change in changes if change.edit]
     if subject.file:
         by_hand = f"in {subject.file}" * bool(edits or any(change.workload for change in changes))
@@ -102,7 +103,10 @@ class Proposer:
     def __init__(
         self, model: Model, subject: Subject, pod: core.Pod, shape: PodShape, usages: Usages
     ) -> None:
-        self._model, self._pod, self._shape, self._usages = model, pod, shape, usages
+        self._model = model
+        self._pod = pod
+        self._shape = shape
+        self._usages = usages
         self._own = {each.metadata.uid for each in (*subject.placed, *subject.outdated)}
 
     def changes(self, reason: Reason, node: str) -> Iterator[Change]:
@@ -127,9 +131,11 @@ class Proposer:
             case "volume":
                 yield from self._for_volumes(node)
             case "affinity" | "antiAffinity":
-                word, field = ("affinity", "podAffinity")
+                word = "affinity"
+                field = "podAffinity"
                 if reason.kind == "antiAffinity":
-                    word, field = ("anti-affinity", "podAntiAffinity")
+                    word = "anti-affinity"
+                    field = "podAntiAffinity"
                 text = f"make the {word} over {reason.key} preferred instead of required"
                 yield Change(text, Size.WIDE, edit=partial(_prefer, field, reason.key))
             case "spread":
@@ -153,7 +159,8 @@ class Proposer:
         wanted = next(each for each in unmet(self._shape, view) if requirement_text(each) == reason.key)
         key = wanted.key
         if not _is_owned(key) and key != "metadata.name" and wanted.operator in ("In", "Exists"):
-            value, is_new = next(iter(wanted.values), "true"), key not in view.labels
+            value = next(iter(wanted.values), "true")
+            is_new = key not in view.labels
             yield Change(
                 f"label {node} with {key}={value}",
                 Size.SETTING if is_new else Size.LARGE,
@@ -164,11 +171,9 @@ class Proposer:
             yield Change(f"stop requiring {reason.key}", Size.WIDE, edit=partial(_not_require, wanted))
 
     def _for_volumes(self, node: str) -> Iterator[Change]:
-        storage, namespace, nodes = (
-            self._model.facts.storage,
-            self._pod.metadata.namespace,
-            self._model.view.nodes,
-        )
+        storage = self._model.facts.storage
+        namespace = self._pod.metadata.namespace
+        nodes = self._model.view.nodes
         away = {c: home for c, home in storage.homes(self._pod).items() if home != node} if storage else {}
         # The data can be copied only from a node that is ready.
         if storage and len(away) == 1 and all(home in nodes and nodes[home].ready for home in away.values()):
@@ -182,7 +187,9 @@ class Proposer:
 
     def _for_neighbour(self, reason: Reason, node: str) -> Iterator[Change]:
         """Yields a resize of the pod on the node that asks the most beyond what it has used."""
-        resource, step, spare = reason.key, STEPS.get(reason.key, 1), []
+        resource = reason.key
+        step = STEPS.get(reason.key, 1)
+        spare = []
         for pod in self._model.pods_on(node):
             use = use_of(resource, [pod], self._usages)
             # A resize must keep the class of service, and so cannot lower only the request of such a pod.
@@ -195,8 +202,10 @@ class Proposer:
         if not spare:
             return
         _, uid, index, left, use = max(spare, key=lambda each: each[:2])
-        resized, lower = copy_of(self._model.pods[uid]), amount_text(resource, left)
-        its, container = resized.metadata, resized.spec.containers[index]
+        resized = copy_of(self._model.pods[uid])
+        lower = amount_text(resource, left)
+        its = resized.metadata
+        container = resized.spec.containers[index]
         before = container.resources.requests[resource].string
         container.resources.requests[resource].string = lower
         changed = {"name": container.name, "resources": {"requests": {resource: lower}}}

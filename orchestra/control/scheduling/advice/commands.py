@@ -42,8 +42,10 @@ def patch_words(source: ApiObject, patch: Any, *flags: str) -> tuple[str, ...]:
 
 def edit_words(subject: Subject, changed: ApiObject) -> tuple[str, ...]:
     """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
-    source, kind = subject.source, kind_of(subject.source)
-    before, after = to_json(source), to_json(changed)
+    source = subject.source
+    kind = kind_of(subject.source)
+    before = to_json(source)
+    after = to_json(changed)
     if kind is POD:
         patch = three_way(type(source), before, after, before)
         if not validate_update(changed, source):
@@ -56,9 +58,11 @@ def edit_words(subject: Subject, changed: ApiObject) -> tuple[str, ...]:
     # Two spread constraints may have the same topologyKey, by which a strategic patch would find them.
     keys = [each.topologyKey for each in spec_of(source).topologySpreadConstraints]
     if len(set(keys)) < len(keys):
-        patch, flags = three_way_merge(before, after, before), ["--type=merge"]
+        patch = three_way_merge(before, after, before)
+        flags = ["--type=merge"]
     else:
-        patch, flags = _tidy(three_way(type(source), before, after, before)), []
+        patch = _tidy(three_way(type(source), before, after, before))
+        flags = []
     return _set_resources(source, changed) or patch_words(source, patch, *flags)
 
 
@@ -71,7 +75,8 @@ def _tidy(patch: Any) -> Any:
 
 def _set_resources(source: ApiObject, changed: ApiObject) -> tuple[str, ...]:
     """Returns `set resources`, if the requests of one container are all that differs."""
-    old, new = resources_in(spec_of(source)), resources_in(spec_of(changed))
+    old = resources_in(spec_of(source))
+    new = resources_in(spec_of(changed))
     name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
     if (
         name == WHOLE_POD

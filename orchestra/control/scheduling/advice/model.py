@@ -123,7 +123,8 @@ class Model:
 
     def admission_refusal(self, pod: core.Pod) -> str:
         """Returns why a LimitRange or a quota refuses a new or changed pod, or ""."""
-        old, namespace = self.pods.get(pod.metadata.uid), pod.metadata.namespace
+        old = self.pods.get(pod.metadata.uid)
+        namespace = pod.metadata.namespace
         if old is not None and old.spec.containers == pod.spec.containers:
             return ""
         ranges = [each for each in self.facts.limit_ranges if each.metadata.namespace == namespace]

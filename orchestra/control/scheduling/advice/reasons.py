@@ -102,7 +102,10 @@ class Examiner:
         space: Mapping[str, tuple[int, int]],
     ) -> None:
         self._space = space
-        self._view, self._cycle, self._shape, self._name_of = cycle.view, cycle, shape, name_of
+        self._view = cycle.view
+        self._cycle = cycle
+        self._shape = shape
+        self._name_of = name_of
 
     def candidates(self) -> list[NodeView]:
         """Returns all nodes, or the only one that the pod is for, as with the pod of a DaemonSet."""
@@ -142,7 +145,8 @@ class Examiner:
             yield from (self._rule(each) for each in found if each.bar.reason == refusal)
 
     def _shortage(self, resource: str, node: NodeView) -> Reason:
-        asked, whole = dict(self._shape.requests)[resource], node.allocatable.get(resource, 0)
+        asked = dict(self._shape.requests)[resource]
+        whole = node.allocatable.get(resource, 0)
         free = whole - node.requested.get(resource, 0)
         text = f"has no {resource}"
         if whole:
@@ -164,7 +168,8 @@ class Examiner:
 
     def _labels(self, node: NodeView) -> Iterator[Reason]:
         for wanted in unmet(self._shape, node):
-            key, written = wanted.key, requirement_text(wanted)
+            key = wanted.key
+            written = requirement_text(wanted)
             if key == "metadata.name":
                 text = f"has another name, and the pod wants {written}"
             elif wanted.operator == "Exists":
@@ -184,7 +189,8 @@ class Examiner:
         taken_by = {uid: set(conflicts(ports, other.host_ports)) for uid, other in pods.items()}
         for port in ports:
             uids = [uid for uid, taken in taken_by.items() if port in taken]
-            names, written = self._names(uids), f"{port[2]}/{port[0]}"
+            names = self._names(uids)
+            written = f"{port[2]}/{port[0]}"
             by = f" by {some(names, len(uids))}" if names else ""
             yield Reason("port", f"has its port {written} taken{by}", written, names)
 
@@ -192,14 +198,18 @@ class Examiner:
         return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
     def _rule(self, obstacle: Obstacle) -> Reason:
-        bar, rule, names = obstacle.bar, obstacle.bar.rule, self._names(obstacle.pods)
+        bar = obstacle.bar
+        rule = obstacle.bar.rule
+        names = self._names(obstacle.pods)
         if rule is None:
             return _plain(bar.reason)
         kind = "spread" if isinstance(rule, Spread) else _RULES[bar.reason]
-        key, wanted = rule.key, str(rule.scope.selector)
+        key = rule.key
+        wanted = str(rule.scope.selector)
         domain = f"{key}={obstacle.domain}"
         if self._name_of is None:
-            domain, wanted = f"of {key}", wanted * (kind != "existingAntiAffinity")
+            domain = f"of {key}"
+            wanted = wanted * (kind != "existingAntiAffinity")
         where = "" if key == HOSTNAME else f" in its domain {domain}"
         pods = some(names, obstacle.count) if names else counted(obstacle.count, "pod")
         if obstacle.domain is None:
@@ -223,7 +233,8 @@ class Examiner:
 
 def _lack_of_space(wanted: int, free: int) -> Reason:
     resource = "storage"
-    lacking, left = amount_text(resource, wanted - free), amount_text(resource, max(0, free), round_up=False)
+    lacking = amount_text(resource, wanted - free)
+    left = amount_text(resource, max(0, free), round_up=False)
     return Reason(
         "space", f"lacks {lacking} of disk space for new volumes ({left} free)", resource, (), wanted, free
     )

@@ -39,7 +39,8 @@ class Outcome:
 
 def holds(model: Model, subject: Subject, pod: core.Pod, obstacle: str) -> list[Reason]:
     """Returns what keeps a pod off every node. `obstacle` is that of its claims."""
-    found, spec = [], pod.spec
+    found = []
+    spec = pod.spec
     if why := (subject.refusal if is_draft(pod) else "") or model.admission_refusal(pod):
         found.append(Reason("admission", f"admission refuses the pod: {why}"))
     if pod.metadata.HasField("deletionTimestamp") or pod.status.phase in FINISHED:
@@ -107,7 +108,8 @@ def rehearse(model: Model, subject: Subject, until: core.Pod | None = None) -> O
 
 
 def _place(model: Model, subject: Subject, step: Step) -> Placement | None:
-    pod, victims = step.pod, []
+    pod = step.pod
+    victims = []
     shape, obstacle = model.shape(pod)
     if holds(model, subject, pod, obstacle):
         return None

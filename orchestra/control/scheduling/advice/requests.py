@@ -32,7 +32,8 @@ class Use:
     @property
     def predicate(self) -> str:
         """Says what was measured, as in `has used at most 90Mi`."""
-        amount, are_many = amount_text(self.resource, self.amount), self.pods > 1
+        amount = amount_text(self.resource, self.amount)
+        are_many = self.pods > 1
         if self.is_peak:
             return f"{'have' if are_many else 'has'} used at most {amount}"
         return f"use at most {amount} now" if are_many else f"uses {amount} now"

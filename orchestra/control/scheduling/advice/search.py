@@ -58,8 +58,11 @@ class Search:
 
     def __init__(self, model: Model, subject: Subject, outcome: Outcome, usages: Usages) -> None:
         assert outcome.stuck is not None
-        self._model, self._subject, self._usages = model, subject, usages
-        self._pod, self._placed = outcome.stuck, outcome.placed
+        self._model = model
+        self._subject = subject
+        self._usages = usages
+        self._pod = outcome.stuck
+        self._placed = outcome.placed
         self._work = 0
 
     @property
@@ -70,7 +73,8 @@ class Search:
     def run(self, holds: Sequence[Reason], nearest: Mapping[str, Sequence[Reason]]) -> list[Advice]:
         """Returns the best advice first. `nearest` has the reasons of the nodes that are worth a try."""
         always = [change for reason in holds for change in for_hold(reason)]
-        found, making_way = [self._tried(always)] if always else [], list(self._making_way())
+        found = [self._tried(always)] if always else []
+        making_way = list(self._making_way())
         for changes, short in self._combinations(nearest):
             found.append(advice := self._lowered([*always, *changes], short))
             # An edit starts a rollout, for which an old pod may have to make way.
@@ -125,7 +129,8 @@ class Search:
         """Rehearses some changes. Returns them as advice if they help."""
         if self.is_cut_short:
             return None
-        model, subject = self._model, self._subject
+        model = self._model
+        subject = self._subject
         with model.trial():
             for change in changes:
                 if change.cluster is not None:
@@ -163,7 +168,9 @@ class Search:
 
     def _range(self, resource: str) -> range:
         """Returns the caps for the containers' requests that leave the pod what it is known to need."""
-        asked, spec, step = self._asked(resource), self._pod.spec, STEPS[resource]
+        asked = self._asked(resource)
+        spec = self._pod.spec
+        step = STEPS[resource]
         use = use_of(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
@@ -187,7 +194,8 @@ class Search:
 
     def _making_way(self) -> Iterator[Change]:
         """Yields the maxUnavailable that lets one more pod of a Deployment leave than may now."""
-        subject, source = self._subject, self._subject.source
+        subject = self._subject
+        source = self._subject.source
         running = sum(bool(pod.spec.nodeName) for pod in (*subject.placed, *subject.outdated))
         count = max(0, subject.replicas - running) + 1
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:
@@ -200,7 +208,9 @@ class Search:
             )
 
     def _scaling(self) -> Iterator[Change]:
-        subject, source, count = self._subject, self._subject.source, self._placed
+        subject = self._subject
+        source = self._subject.source
+        count = self._placed
         if kind_of(source) in _SCALED and count and not subject.outdated and not subject.is_autoscaled:
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
             yield Change(
@@ -252,12 +262,15 @@ class Search:
 
 def _last_as_good(first: Advice, count: int, attempt: Callable[[int], Advice | None]) -> tuple[int, Advice]:
     """Bisects for the last of `count` attempts that does as well as the first one, whose advice is given."""
-    low, high, best = 0, count - 1, first
+    low = 0
+    high = count - 1
+    best = first
     while low < high:
         middle = (low + high + 1) // 2
         advice = attempt(middle)
         if advice is not None and advice.outcome.placed >= first.outcome.placed:
-            low, best = middle, advice
+            low = middle
+            best = advice
         else:
             high = middle - 1
     return low, best

@@ -76,7 +76,8 @@ class Subject:
         if self.order is Order.COUNTED:
             # Old pods without a node are not available, and so they leave first.
             old = [pod.metadata.uid for pod in sorted(self.outdated, key=lambda pod: bool(pod.spec.nodeName))]
-            running, gone = sum(bool(pod.spec.nodeName) for pod in self.outdated), 0
+            running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
+            gone = 0
             for index, pod in enumerate(self.waiting):
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
                 yield Step(pod, old[gone : len(old) - staying])

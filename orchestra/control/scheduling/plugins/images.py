@@ -26,7 +26,8 @@ class ImageLocality:
     def levels(self, candidates: Candidates) -> Levels:
         """Returns scores that grow with the bytes that a node need not pull."""
         view, shape, nodes, _ = candidates
-        holders, present = view.numbered.images, {0: nodes}
+        holders = view.numbered.images
+        present = {0: nodes}
         for image in shape.images if holders else ():
             rest = nodes
             for name in _names(image):

@@ -22,7 +22,8 @@ class InterPodAffinity:
 
     def bars(self, view: ClusterView, shape: PodShape) -> Iterator[Bar]:
         """Yields a bar for each required term."""
-        census, terms = view.census, shape.rules.terms
+        census = view.census
+        terms = shape.rules.terms
         if shape.rules.fault:
             yield Bar(view.numbered.all, f"node(s) couldn't apply an invalid selector ({shape.rules.fault})")
         if terms:
@@ -38,7 +39,8 @@ class InterPodAffinity:
 
     def levels(self, candidates: Candidates) -> Levels:
         """Adds a term's weight for each of its pods in a node's domain, and scales the sums from 0 to 100."""
-        census, shape = candidates.view.census, candidates.shape
+        census = candidates.view.census
+        shape = candidates.shape
         if not shape.rules.terms and not census.has_terms:
             return {}
         counted = [(term, Query((term.scope,))) for term in shape.rules.terms if not term.is_required]

@@ -40,7 +40,8 @@ class ShareTaken:
     def levels(self, candidates: Candidates) -> Levels:
         """Scores the mean of the shares of cpu and memory, as a negative number."""
         sizes = candidates.view.numbered.divide("size", _size)
-        cpu, memory = candidates.shape.scored_cpu_millis, candidates.shape.scored_memory_bytes
+        cpu = candidates.shape.scored_cpu_millis
+        memory = candidates.shape.scored_memory_bytes
         scores: Levels = {}
         for (all_cpu, all_memory), nodes in sizes.items() if len(sizes) > 1 else ():
             score = -round(MAX_SCORE * (min(1, cpu / all_cpu) + min(1, memory / all_memory)) / 2)

@@ -25,7 +25,9 @@ def tallies_of(
 ) -> Sequence[tuple[Spread, NodeSet, Tally]]:
     """Returns the required or the preferred constraints, each with the nodes that count and its tally."""
     spreads = [each for each in shape.rules.spreads if each.is_required == is_required]
-    nodes, labelled, found = view.numbered, view.numbered.all, []
+    nodes = view.numbered
+    labelled = view.numbered.all
+    found = []
     for spread in spreads:
         labelled &= nodes.having(spread.key)
     for spread in spreads:
@@ -61,7 +63,8 @@ class PodTopologySpread:
 
     def levels(self, candidates: Candidates) -> Levels:
         """Scores the nodes whose domains have few pods highest, and nodes without a topology key with 0."""
-        view, shape = candidates.view, candidates.shape
+        view = candidates.view
+        shape = candidates.shape
         tallies = tallies_of(view, shape, is_required=False) if shape.rules.spreads else ()
         if not tallies:
             return {}

@@ -59,7 +59,8 @@ def pack(archive: Path, files: Iterable[File], with_bytecode: bool) -> None:
 
 def _add(tar: tarfile.TarFile, name: str, content: bytes) -> None:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mtime = len(content), _MTIME
+    entry.size = len(content)
+    entry.mtime = _MTIME
     tar.addfile(entry, io.BytesIO(content))
 
 

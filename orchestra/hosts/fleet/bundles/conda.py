@@ -36,7 +36,8 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
     Path(folder, "packages").mkdir(parents=True)
 
     async def fetch(record: rattler.RepoDataRecord) -> None:
-        url, path = urlsplit(record.url), Path(folder, "packages", Path(record.file_name).name)
+        url = urlsplit(record.url)
+        path = Path(folder, "packages", Path(record.file_name).name)
         if url.scheme == "file":
             shutil.copyfile(url2pathname(url.path), path)
         else:

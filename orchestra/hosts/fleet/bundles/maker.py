@@ -37,7 +37,9 @@ class Bundles:
         self._debian = debian or Archive()
         self._haproxies: dict[str, Part | OrchestraError] = {}
         self._downloading = asyncio.Lock()
-        self._named, self._cache, self._say = source, cache, say
+        self._named = source
+        self._cache = cache
+        self._say = say
         self._source: Source | None = None
         self._reading = asyncio.Lock()
         self._building: dict[Platform, asyncio.Lock] = {}
@@ -72,7 +74,8 @@ class Bundles:
                         self._haproxies[arch] = Part(*await newest_haproxy(arch, place, self._debian))
                 except OrchestraError as error:
                     self._haproxies[arch] = error
-        if isinstance(found := self._haproxies[arch], Part):
+        found = self._haproxies[arch]
+        if isinstance(found, Part):
             return found
         with self._place() as place:
             if may_be_old and (old := cached_haproxy(arch, place, self._debian)):

@@ -37,7 +37,8 @@ class Platform:
         return wheel_systems(self.arch, self.libc, self.libc_version)
 
     def tags(self) -> frozenset[Tag]:
-        name, systems = f"cp{self.python[0]}{self.python[1]}", self.systems()
+        name = f"cp{self.python[0]}{self.python[1]}"
+        systems = self.systems()
         return frozenset(
             (*cpython_tags(self.python, [name], systems), *compatible_tags(self.python, name, systems))
         )

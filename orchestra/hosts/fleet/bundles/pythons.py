@@ -50,7 +50,8 @@ async def python_for(platform: Platform, version: str, place: Workplace) -> Part
     archive = place.cached("pythons", name)
     if not archive.exists():
         place.say(f"downloading {platform}")
-        folder, made = place.new_path(), place.new_path()
+        folder = place.new_path()
+        made = place.new_path()
         await _fetch(channel, platform, folder, place)
         await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", made)
         place.keep(made, archive, KEPT_MAX)
@@ -98,7 +99,11 @@ def _pack(packages: Path, prefix: str, archive: Path) -> None:
         for package in sorted(packages.iterdir()):
             try:
                 for entry, content in files_of(package, prefix, _is_for_hosts):
-                    entry.uid, entry.gid, entry.uname, entry.gname, entry.pax_headers = 0, 0, "", "", {}
+                    entry.uid = 0
+                    entry.gid = 0
+                    entry.uname = ""
+                    entry.gname = ""
+                    entry.pax_headers = {}
                     entry.mode = 0o755 if entry.mode & 0o100 else 0o644
                     tar.addfile(entry, io.BytesIO(content))
             except DAMAGE as error:

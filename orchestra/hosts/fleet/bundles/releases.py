@@ -202,7 +202,8 @@ async def unpack(shell: Shell, bundle: Bundle) -> None:
     The release's folder gets its name only after its program has started there. The link `current` does not
     change.
     """
-    shared, python = [bundle.libraries], bundle.python
+    shared = [bundle.libraries]
+    python = bundle.python
     if isinstance(python, Part):
         shared.append(python)
         python = f"{PARTS}/{python.name}/bin/python3"

@@ -145,8 +145,10 @@ async def _download(requirements: Sequence[str], platform: Platform, place: Work
     options = ["--only-binary=:all:", "--implementation=cp", f"--python-version={dotted(platform.python)}"]
     options += [f"--platform={each}" for each in platform.systems()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
-    wheels, folder = place.new_path(), place.new_path()
-    words, what = (f"--dest={wheels}", *options, *wanted), f"a bundle for {platform}"
+    wheels = place.new_path()
+    folder = place.new_path()
+    words = (f"--dest={wheels}", *options, *wanted)
+    what = f"a bundle for {platform}"
     if failure := await pip("download", *words, needed_by=what, markers=platform.markers()):
         raise OrchestraError(_explained(failure, platform))
     await asyncio.to_thread(_extract, wheels, folder)

@@ -86,11 +86,14 @@ class AnsibleInventory:
                     self._groups[name].variables |= _relevant(self._path, {key: value})
 
     def read_ini(self, text: str) -> Inventory:
-        group, part, defined = "ungrouped", "hosts", {"all", "ungrouped"}
+        group = "ungrouped"
+        part = "hosts"
+        defined = {"all", "ungrouped"}
         self._add_group(group, "all", 0)
         for number, line in enumerate(map(str.strip, text.split("\n")), 1):
             if section := _SECTION.fullmatch(line):
-                group, part = section[1], section[2] or "hosts"
+                group = section[1]
+                part = section[2] or "hosts"
                 if part not in ("hosts", "children", "vars"):
                     raise InventoryError(number, f'unknown section ":{part}": write ":children" or ":vars"')
                 self._add_group(group, "all", number)

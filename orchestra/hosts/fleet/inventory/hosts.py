@@ -116,7 +116,8 @@ def checked_port(text: str, line: int) -> int:
 
 
 def _expand(word: str, line: int) -> list[str]:
-    words, end = [""], 0
+    words = [""]
+    end = 0
     for found in _RANGE.finditer(word):
         steps = _steps(found, line)
         if len(words) * len(steps) > HOSTS_MAX:
@@ -127,7 +128,9 @@ def _expand(word: str, line: int) -> list[str]:
 
 
 def _steps(found: re.Match[str], line: int) -> list[str]:
-    first, last, stride = found[1], found[2], int(found[3] or 1)
+    first = found[1]
+    last = found[2]
+    stride = int(found[3] or 1)
     steps = []
     if stride and (first + last).isdigit():
         numbers = range(int(first), int(last) + 1, stride)[: HOSTS_MAX + 1]

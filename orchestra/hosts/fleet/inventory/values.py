@@ -114,10 +114,12 @@ def with_setting(host: Host, key: str, node: Node) -> Host:
             value = _roles(node)
         case "ssh-options":
             # ssh takes the first value of an option.
-            key, value = "ssh_options", (*_options(node), *host.ssh_options)
+            key = "ssh_options"
+            value = (*_options(node), *host.ssh_options)
         case "labels":
             former: Any = host.agent.get("labels", {})
-            key, value = "agent", {**host.agent, "labels": former | _labels(node)}
+            key = "agent"
+            value = {**host.agent, "labels": former | _labels(node)}
         case _:
             flags = dict(members(node, key))
             if key == "agent" and "labels" in flags:

@@ -45,7 +45,8 @@ class Passwords:
         first one that works.
         """
         if not self._is_proven or password == self._first:
-            self._common, self._is_proven = password, True
+            self._common = password
+            self._is_proven = True
 
     async def _answer(self, prompt: str) -> str:
         try:

@@ -53,7 +53,8 @@ class SshProcess(asyncio.SubprocessProtocol):
     _stdin: asyncio.WriteTransport
 
     def __init__(self) -> None:
-        self.out, self.err = Output(), Output()
+        self.out = Output()
+        self.err = Output()
         self.has_exited = False
         self._is_over = self._is_full = False
         self._changed = asyncio.Event()

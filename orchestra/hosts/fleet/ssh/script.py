@@ -14,7 +14,9 @@ from collections.abc import Sequence
 from orchestra.base.errors import OrchestraError
 
 _MARK = f"fleet-{secrets.token_hex(8)}"
-READY, PROMPT, _DONE = f"{_MARK}-ready\n".encode(), f"{_MARK}-password".encode(), f"{_MARK}-done"
+READY = f"{_MARK}-ready\n".encode()
+PROMPT = f"{_MARK}-password".encode()
+_DONE = f"{_MARK}-done"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # sudo drops SSH_CONNECTION, so it travels as an argument.
 _READER = (

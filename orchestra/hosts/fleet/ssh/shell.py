@@ -78,7 +78,9 @@ class _Connection:
     """
 
     def __init__(self, host: Host, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
-        self._host, self._socket, self._logins = host, socket, logins
+        self._host = host
+        self._socket = socket
+        self._logins = logins
         self._options = [
             *_REQUIRED,
             *(("-F", config) if config else ()),
@@ -150,7 +152,8 @@ class Shell:
 
     def __init__(self, host: Host, connection: _Connection, passwords: Passwords | None) -> None:
         self.host = host
-        self._connection, self._passwords = connection, passwords
+        self._connection = connection
+        self._passwords = passwords
         self._password: str | None = None
         self._refused: list[str] = []
         self._sessions = asyncio.Semaphore(_SESSIONS_MAX)
@@ -230,7 +233,8 @@ class Shell:
         return process
 
     async def _log_in(self, process: SshProcess, password: str | None) -> None:
-        out, err = process.out, process.err
+        out = process.out
+        err = process.err
 
         def has_answered() -> bool:
             return PROMPT in err.data or (READY in out.data and READY in err.data)

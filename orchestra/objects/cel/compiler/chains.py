@@ -73,9 +73,12 @@ class _Brackets:
 
 def pieces(text: str) -> Iterator[Span]:
     """The pieces of an expression. Two of them are apart, or one is within the other."""
-    open_, follows_operand = [_Brackets()], False
+    open_ = [_Brackets()]
+    follows_operand = False
     for found in _TOKEN.finditer(text):
-        token, at, inner = found[0], found.start(), open_[-1]
+        token = found[0]
+        at = found.start()
+        inner = open_[-1]
         if found["comment"]:
             continue
         if token in (")", "]", "}") and len(open_) > 1:

@@ -204,7 +204,9 @@ class _Checker:
     def _named(self, node: Node, name: str) -> Type | None:
         """Makes the node the variable or the type of that name, if there is one."""
         if name in self._variables:
-            node.kind, node.name, node.args = "ident", name, []
+            node.kind = "ident"
+            node.name = name
+            node.args = []
             return self._variables[name]
         if name in TYPE_NAMES:
             node.kind, node.name, node.value, node.args = "const", name, TypeValue(name), []
@@ -214,7 +216,8 @@ class _Checker:
     def _field(self, node: Node, name: str, *, optional: bool = False) -> Type:
         operand = self.check(node.args[0])
         if operand.name == OPTIONAL_NAME:
-            operand, optional = operand.params[0], True
+            operand = operand.params[0]
+            optional = True
         found = DYN
         if operand.kind == "map":
             found = operand.params[1]
@@ -233,7 +236,9 @@ class _Checker:
             self.check(node.args[1])
             return self._field(node, node.args[1].value, optional=True)
         if node.value and (qualified := f"{_dotted(node.args[0])}.{node.name}") in FUNCTIONS:
-            node.name, node.value, node.args = qualified, False, node.args[1:]
+            node.name = qualified
+            node.value = False
+            node.args = node.args[1:]
         given = [self.check(one) for one in node.args]
         if node.name in ("_&&_", "_||_"):
             fitting = [self._expect(one, BOOL) for one in node.args]

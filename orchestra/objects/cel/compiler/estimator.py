@@ -161,7 +161,8 @@ class _Estimator:
 
     def _fold(self, node: Node) -> _Estimate:
         source, start, condition, step, result = node.args
-        ranged, first = self.estimate(source), self.estimate(start)
+        ranged = self.estimate(source)
+        first = self.estimate(start)
         outer = self._locals
         self._locals = {**outer, node.name: first}
         last = self.estimate(result)
@@ -220,7 +221,9 @@ class _Estimator:
         """What a call costs without its arguments, and the size of its result if that is known."""
         if not parts:
             return 1, None
-        kind, first, last = overload.params[0].kind, parts[0], parts[-1]
+        kind = overload.params[0].kind
+        first = parts[0]
+        last = parts[-1]
         match node.name:
             case "_+_" if kind in (*_TEXTS, "list"):
                 size = _Size(first.bounds.least + last.bounds.least, min(first.most + last.most, UNBOUNDED))
@@ -251,7 +254,9 @@ class _Estimator:
 
 
 def _of_text(node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[int, _Size | None] | None:
-    kind, first, last = overload.params[0].kind, parts[0], parts[-1]
+    kind = overload.params[0].kind
+    first = parts[0]
+    last = parts[-1]
     once = reading(first.most)
     match node.name:
         case "url" | "lowerAscii" | "upperAscii" | "substring" | "trim":
@@ -280,7 +285,8 @@ def _of_text(node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[in
             limit = node.args[2].value if len(parts) > 2 and node.args[2].kind == "const" else first.most
             return reading(2 * first.most), _up_to(limit % (UNBOUNDED + 1))
         case "replace":
-            shortest, longest = parts[1].bounds.least, parts[2].most
+            shortest = parts[1].bounds.least
+            longest = parts[2].most
             if shortest == 0:
                 length = (first.most + 1) * longest + first.most
             else:

@@ -70,7 +70,8 @@ def _format(call: Node) -> Iterator[Issue]:
     template, arguments = call.args
     if template.kind != "const" or arguments.kind != "list":
         return
-    offset, used = call.offset, 0
+    offset = call.offset
+    used = 0
     try:
         for piece in formatting.pieces(template.value, len(arguments.args)):
             if isinstance(piece, formatting.Clause):

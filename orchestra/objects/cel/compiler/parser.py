@@ -43,7 +43,8 @@ def parse(text: str) -> Node:
     try:
         return _Reader(text, []).read((0, len(text)), 0)
     except _TooDeep:
-        if len(spans := list(islice(pieces(text), _PIECES_MAX + 1))) > _PIECES_MAX:
+        spans = list(islice(pieces(text), _PIECES_MAX + 1))
+        if len(spans) > _PIECES_MAX:
             raise CompileError(_TOO_DEEP) from None
     return _Reader(text, spans).read((0, len(text)), 0)
 
@@ -103,7 +104,8 @@ def _too_large() -> CompileError:
 def _fields(data: bytes) -> Fields:
     """The values of a message by field number. No package has these messages for Python."""
     found: Fields = {}
-    at, end = 0, len(data)
+    at = 0
+    end = len(data)
     while at < end:
         tag = data[at]
         value: Any
@@ -150,7 +152,8 @@ class _Reader:
 
     def read(self, span: Span, depth: int) -> Node:
         (start, end), inner = span, {}
-        text, done = self._text[:start], start
+        text = self._text[:start]
+        done = start
         for first, last in self._spans:
             if done <= first and last <= end and (first, last) != span:
                 text += self._text[done:first] + _PIECE + _blank(self._text[first + 1 : last])
@@ -158,7 +161,8 @@ class _Reader:
         parsed = _parsed(text + self._text[done:end], start)
         entries = map(_fields, _fields(parsed[3][0]).get(4, ()))
         outer = self._offsets, self._inner
-        self._offsets, self._inner = {each[1][0]: start + each.get(2, (0,))[0] for each in entries}, inner
+        self._offsets = {each[1][0]: start + each.get(2, (0,))[0] for each in entries}
+        self._inner = inner
         tree = self.node(parsed[2][0], depth)
         self._offsets, self._inner = outer
         return tree
@@ -202,7 +206,8 @@ class _Reader:
 
 
 def _packed(data: bytes) -> set[int]:
-    numbers, at = set(), 0
+    numbers = set()
+    at = 0
     while at < len(data):
         number, at = read_varint(data, at)
         numbers.add(number)

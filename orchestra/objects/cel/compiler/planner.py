@@ -74,7 +74,8 @@ class _Planner:
         if node.kind == "fold":
             return self._fold(node)
         parts = [self.plan(one) for one in node.args]
-        steps, cost = [one.step for one in parts], sum(one.cost for one in parts)
+        steps = [one.step for one in parts]
+        cost = sum(one.cost for one in parts)
         match node.kind:
             case "select":
                 return _Planned(_select(steps[0], node.name), cost + 1)
@@ -110,7 +111,8 @@ class _Planner:
 
     def _fold(self, node: Node) -> _Planned:
         source, start, condition, step, result = node.args
-        ranged, first = self.plan(source), self.plan(start)
+        ranged = self.plan(source)
+        first = self.plan(start)
         outer = self._scope
         accumulator = self._declare(node.name)
         last = self.plan(result)
@@ -142,10 +144,12 @@ def _naming(slot: int, value: Step, result: Step) -> Step:
 
 def _rounds(source: Step, slots: list[int], cost: int, work: int) -> Callable[[Run], Iterable[None]]:
     """Sets the variables of a loop for one round after the other, and charges each."""
-    first, last = slots[0], slots[-1]
+    first = slots[0]
+    last = slots[-1]
 
     def rounds(run: Run) -> Iterable[None]:
-        ranged, values = source(run), run.slots
+        ranged = source(run)
+        values = run.slots
         kind = kind_of(ranged)
         if kind not in ("list", "map"):
             raise EvalError(f"got '{kind}', expected iterable type")
@@ -250,7 +254,8 @@ def _map(steps: list[Step], optional: set[int]) -> Step:
         run.work(len(steps) + 2)
         entries: dict[Any, Any] = {}
         for at in range(1, len(steps), 2):
-            key, value = steps[at - 1](run), steps[at](run)
+            key = steps[at - 1](run)
+            value = steps[at](run)
             if at not in optional or (value := _present(value)) is not ABSENT:
                 insert(entries, key, value)
         return entries
@@ -272,21 +277,25 @@ def _operator(node: Node, parts: list[_Planned]) -> _Planned | None:
                 _fallback(parts[0].step, _charged(parts[1]), node.name == "orValue"), parts[0].cost
             )
         case "_[_]":
-            operand, key = parts[0].step, parts[1].step
+            operand = parts[0].step
+            key = parts[1].step
             return _Planned(
                 lambda run: element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1
             )
         case "_?._" | "_[?_]":
-            operand, key = parts[0].step, parts[1].step
+            operand = parts[0].step
+            key = parts[1].step
             cost = parts[0].cost + parts[1].cost + 1
             return _Planned(lambda run: element(run, Optional(operand(run)), key(run)), cost)
         case "_+_" if node.args[0].name == ACCUMULATOR and node.args[1].kind == "list":
             # Only the macro sees its list, so it can grow in place.
-            collected, more = parts[0].step, parts[1].step
+            collected = parts[0].step
+            more = parts[1].step
             return _Planned(lambda run: collected(run).__iadd__(more(run)), parts[0].cost + parts[1].cost + 1)
         case "@in" if node.args[1].kind == "list" and all(one.kind == "const" for one in node.args[1].args):
             if all(type(one.value) is str for one in node.args[1].args):
-                sought, texts = parts[0].step, frozenset(one.value for one in node.args[1].args)
+                sought = parts[0].step
+                texts = frozenset(one.value for one in node.args[1].args)
                 return _Planned(lambda run: type(text := sought(run)) is str and text in texts, parts[0].cost)
     return None
 
@@ -342,7 +351,8 @@ def _call(node: Node, steps: list[Step]) -> Step:
         left, right = steps
 
         def binary(run: Run) -> Any:
-            one, other = left(run), right(run)
+            one = left(run)
+            other = right(run)
             function = functions.get((type(one), type(other))) or functions.choose(one, other)
             return function(run, one, other)
 

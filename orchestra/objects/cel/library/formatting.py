@@ -77,7 +77,8 @@ def pieces(template: str, arguments: int) -> Iterator[str | Clause]:
 
 
 def _format(run: Run, template: str, arguments: Sequence[Any]) -> str:
-    remaining, written = iter(arguments), []
+    remaining = iter(arguments)
+    written = []
     for piece in pieces(template, len(arguments)):
         text = piece if isinstance(piece, str) else _clause(run, piece, next(remaining))
         run.allocate(32 + len(text))

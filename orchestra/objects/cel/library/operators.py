@@ -110,8 +110,10 @@ def element(run: Run, container: Any, key: Any) -> Any:
     while type(container) is Optional:
         if container is NONE:
             return NONE
-        container, is_optional = container.value, True
-    kind, found = kind_of(container), ABSENT
+        container = container.value
+        is_optional = True
+    kind = kind_of(container)
+    found = ABSENT
     if kind == "map":
         found = _looked_up(run, container, key)
     elif kind == "list":
@@ -211,7 +213,8 @@ def _comparisons() -> Iterator[Overload]:
 
 
 def _containers() -> Iterator[Overload]:
-    items, entries = list_of(A), map_of(A, B)
+    items = list_of(A)
+    entries = map_of(A, B)
     for container, key, value in ((items, INT, A), (entries, A, B)):
         yield function("_[_]", (container, key), value, _planned)
         yield function("_[_]", (optional_of(container), key), optional_of(value), _planned)

@@ -35,7 +35,8 @@ class Overload:
 
     def charging(self) -> Function:
         """The function, which first charges what it costs beyond the 1 of every call."""
-        function, cost = self.function, self.cost
+        function = self.function
+        cost = self.cost
         if cost is None:
             return function
 

@@ -101,7 +101,8 @@ def _matches(run: Run, text: str, source: str) -> bool:
 
 
 def _find_all(run: Run, text: str, source: str, limit: int = -1) -> list[str]:
-    pattern, found = _pattern(run, text, source), []
+    pattern = _pattern(run, text, source)
+    found = []
     for match in islice(pattern.find_all(text), None if limit < 0 else min(limit, len(text) + 1)):
         # Each match may have looked at the whole rest of the text.
         run.work(8 + (len(text) >> 10))

@@ -60,7 +60,8 @@ def _parsed(whole: str, text: str, fragment: str = "", *, is_request: bool = Fal
         raise refused("missing protocol scheme" if text else "empty url")
     scheme = found[0] if (found := _SCHEME.match(text)) else ""
     path, _, query = text[len(scheme) :].partition("?")
-    scheme, authority = scheme[:-1].lower(), ""
+    scheme = scheme[:-1].lower()
+    authority = ""
     if not path.startswith("/") and text != "*":
         if not scheme:
             raise refused("invalid URI for request")

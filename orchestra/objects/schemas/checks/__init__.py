@@ -29,11 +29,13 @@ _FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
 
 def check_schemas(found: Findings, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
     """Checks the schema and the selectable fields of each version, unless a stored version has the same."""
-    effort, accepted = Effort(STEPS_MAX), set(map(_essence, stored))
+    effort = Effort(STEPS_MAX)
+    accepted = set(map(_essence, stored))
     # Holding the nodes lets later versions share their compiled rules.
     roots: list[Node] = []
     for path, version in each("spec.versions", versions):
-        at, before = f"{path}.schema.openAPIV3Schema", len(found.violations)
+        at = f"{path}.schema.openAPIV3Schema"
+        before = len(found.violations)
         essence = _essence(version)
         if not present(found, at, version.schema.HasField("openAPIV3Schema")) or essence in accepted:
             continue
@@ -73,7 +75,8 @@ def _essence(version: Version) -> tuple[object, ...]:
 def _selectable_fields(found: Findings, version: Version, root: Node, path: str) -> None:
     seen = set[str]()
     for item_path, selectable in each(path, version.selectableFields):
-        text, at = selectable.jsonPath, f"{item_path}.jsonPath"
+        text = selectable.jsonPath
+        at = f"{item_path}.jsonPath"
         if not present(found, at, text):
             continue
         try:

@@ -51,7 +51,8 @@ def _in_metadata(found: Findings, default: Any, path: str, inside: Path) -> None
 
 
 def _pruned(found: Findings, node: Node, path: str) -> None:
-    pruner, copy = Pruner(quiet=False), normalized(node.default)
+    pruner = Pruner(quiet=False)
+    copy = normalized(node.default)
     if type(copy) is dict:
         pruner.fields(node, copy, _LINK, node.preserves, node.embedded)
     elif type(copy) is list:

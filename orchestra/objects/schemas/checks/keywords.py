@@ -97,7 +97,8 @@ def _map_keys(found: Findings, schema: Props, path: str) -> None:
 
 
 def _list_type(found: Findings, schema: Props, path: str) -> None:
-    how, item = schema.xKubernetesListType, schema.items.schema
+    how = schema.xKubernetesListType
+    item = schema.items.schema
     needs(found, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
     choice(found, f"{path}.x-kubernetes-list-type", how, ("atomic", "set", "map"))
     if how in ("set", "map") and item.nullable:
@@ -113,8 +114,10 @@ def _list_type(found: Findings, schema: Props, path: str) -> None:
 
 
 def _keyed_list(found: Findings, schema: Props, path: str) -> None:
-    keys, item = list(schema.xKubernetesListMapKeys), schema.items.schema
-    keys_path, when = f"{path}.x-kubernetes-list-map-keys", "parent array's x-kubernetes-list-type is map"
+    keys = list(schema.xKubernetesListMapKeys)
+    item = schema.items.schema
+    keys_path = f"{path}.x-kubernetes-list-map-keys"
+    when = "parent array's x-kubernetes-list-type is map"
     present(found, keys_path, keys, "must not be empty if x-kubernetes-list-type is map")
     if not schema.items.HasField("schema"):
         found.required(f"{path}.items", "must have a schema if x-kubernetes-list-type is map")
@@ -129,7 +132,8 @@ def _keyed_list(found: Findings, schema: Props, path: str) -> None:
         return
     required = set(item.required)
     for key in keys:
-        field, at = item.properties[key], property_path(f"{path}.items", key)
+        field = item.properties[key]
+        at = property_path(f"{path}.items", key)
         is_key = "this property is in x-kubernetes-list-map-keys, so it"
         if field.type in ("array", "object"):
             found.invalid(f"{at}.type", field.type, f"must be a scalar type if {when}")

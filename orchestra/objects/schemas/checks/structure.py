@@ -104,7 +104,8 @@ class _Walk:
         in_own: it is part of an object's apiVersion, kind or metadata.
         no_default: why it cannot have a default.
         """
-        found, words = self._found, self._any_schema(schema, path, depth)
+        found = self._found
+        words = self._any_schema(schema, path, depth)
         if words is None:
             return
         _typed(found, schema, words, path, where)
@@ -116,7 +117,8 @@ class _Walk:
         if no_default and "default" in words:
             found.forbidden(f"{path}.default", f"must not be set {no_default}")
         if "items" in words and schema.items.HasField("schema"):
-            at, where = f"{path}.items", "for specified array items"
+            at = f"{path}.items"
+            where = "for specified array items"
             self.field(schema.items.schema, at, where, depth + 2, in_own=in_own, no_default=no_default)
         where = "for specified object fields"
         for name in sorted(words.get("properties", ())):
@@ -195,7 +197,8 @@ def _alternatives(words: dict[str, Any], path: str, *, may_name_types: bool) -> 
 
 def _typed(found: Findings, schema: Props, words: dict[str, Any], path: str, where: str) -> None:
     """Checks that a field has one type."""
-    preserves, is_either = schema.xKubernetesPreserveUnknownFields, "x-kubernetes-int-or-string" in words
+    preserves = schema.xKubernetesPreserveUnknownFields
+    is_either = "x-kubernetes-int-or-string" in words
     if "x-kubernetes-embedded-resource" in words:
         _embedded(found, schema, path)
     elif not ("type" in words or is_either or preserves):
@@ -221,7 +224,8 @@ def _complete(found: Findings, schema: Props, path: str, alternative: Props, at:
         else:
             found.required(f"{path}.items", f"because it is defined in {at}.items")
     for name in sorted(alternative.properties):
-        below, inner_at = property_path(path, name), property_path(at, name)
+        below = property_path(path, name)
+        inner_at = property_path(at, name)
         if name in schema.properties:
             _complete(found, schema.properties[name], below, alternative.properties[name], inner_at)
         else:

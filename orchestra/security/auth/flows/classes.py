@@ -102,7 +102,8 @@ class Classes:
         rules: list[_Rule] = []
         by_name = {}
         for schema in sorted(schemas, key=lambda each: (each.spec.matchingPrecedence, each.metadata.name)):
-            name, spec = schema.metadata.name, schema.spec
+            name = schema.metadata.name
+            spec = schema.spec
             if (level := levels.get(spec.priorityLevelConfiguration.name)) is not None:
                 headers = (
                     ("x-kubernetes-pf-flowschema-uid", schema.metadata.uid),
@@ -110,7 +111,8 @@ class Classes:
                 )
                 by_name[name] = FlowClass(name, level.metadata.name, spec.distinguisherMethod.type, headers)
                 rules += (_Rule(by_name[name], each) for each in spec.rules)
-        self.exempt, self._catch_all = by_name[EXEMPT], by_name[CATCH_ALL]
+        self.exempt = by_name[EXEMPT]
+        self._catch_all = by_name[CATCH_ALL]
 
         @lru_cache(_USERS_KEPT)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:

@@ -59,7 +59,8 @@ class Usage:
 
     def use(self, seconds: float, now: float) -> None:
         """Adds to the usage."""
-        self._used, self._at = self.used(now) + seconds, now
+        self._used = self.used(now) + seconds
+        self._at = now
 
 
 class Level(Usage):

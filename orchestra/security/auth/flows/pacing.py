@@ -35,7 +35,8 @@ class Pacing:
     """Decides which request takes its next step."""
 
     def __init__(self) -> None:
-        self.main, self._quick = Lane(_MAIN_PART), Lane(_QUICK_PART)
+        self.main = Lane(_MAIN_PART)
+        self._quick = Lane(_QUICK_PART)
         # The flows with steps that wait for the main lane.
         self.waiting: dict[Level, dict[Flow, None]] = {}
         # The request that has been resumed and has not taken its step yet.
@@ -61,7 +62,8 @@ class Pacing:
         flow.use(seconds, now)
         flow.level.use(seconds, now)
         if flow is not self._last:
-            self._last, self._shared_at = flow, now
+            self._last = flow
+            self._shared_at = now
         is_alone = lane is self.main and now - self._shared_at > _ALONE_SECONDS
         part = _ALONE_PART if is_alone else lane.part
         lane.free_at = max(lane.free_at, began - _BURST_SECONDS) + min(seconds, _STEP_SECONDS_MAX) / part

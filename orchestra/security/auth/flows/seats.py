@@ -125,7 +125,8 @@ class Seats:
 
     def _has_room(self, level: Level) -> bool:
         """A level always has its own seats, also if it has lent them, and at least one, as in Kubernetes."""
-        taken, limits = len(level.seated), level.limits
+        taken = len(level.seated)
+        limits = level.limits
         if taken < limits.nominal or not taken:
             return True
         if taken >= limits.nominal + limits.borrowable:

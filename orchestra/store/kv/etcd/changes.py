@@ -93,7 +93,8 @@ class ChangeStream:
         await endpoint.login.ready(endpoint.auth, OPEN_SECONDS)
         watch: Any = endpoint.watch.Watch
         call: Call = watch(metadata=endpoint.login.needs_leader)
-        self._call, self._is_cut = call, False
+        self._call = call
+        self._is_cut = False
         create = rpc.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=self._next, prev_kv=True, fragment=True
         )

@@ -22,7 +22,8 @@ from orchestra.store.mvcc.model import (
     TxnResult,
 )
 
-_PUT, _DELETE = EventType.PUT, EventType.DELETE
+_PUT = EventType.PUT
+_DELETE = EventType.DELETE
 
 
 def range_request(request: Range) -> rpc.RangeRequest:

@@ -150,13 +150,15 @@ class EtcdStore:
         kvs: list[KeyValue] = []
         count = 0
         first: rpc.RangeResponse | None = None
-        key, revision = request.key, request.revision
+        key = request.key
+        revision = request.revision
         while True:
             left = request.limit - len(kvs) if request.limit else 0
             page = await self._page(request, left, key, revision)
             kvs += map(messages.key_value, page.kvs)
             if first is None:
-                first, count = page, page.count
+                first = page
+                count = page.count
                 revision = revision or page.header.revision
             if not page.more or (request.limit and len(kvs) >= request.limit):
                 return RangeResult(first.header.revision, kvs, count, page.more)
@@ -178,7 +180,9 @@ class EtcdStore:
 
     async def _range(self, request: Range, limit: int, key: bytes, revision: int) -> rpc.RangeResponse:
         message = messages.range_request(request)
-        message.limit, message.key, message.revision = limit, key, revision
+        message.limit = limit
+        message.key = key
+        message.revision = revision
         serializable = request.serializable
         try:
             answer = await self._connection.call(

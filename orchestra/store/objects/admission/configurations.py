@@ -94,7 +94,8 @@ class Configurations:
         return 0 if kv is None else kv.mod_revision
 
     async def _list(self, kind: Kind) -> list[ApiObject]:
-        prefix, objects = kind.prefix.encode(), []
+        prefix = kind.prefix.encode()
+        objects = []
         known = {each.metadata.resourceVersion: each for each in self.current.of(kind)}
         for kv in (await self.store.range(Range(prefix, prefix_end(prefix)))).kvs:
             same = known.get(str(kv.mod_revision))

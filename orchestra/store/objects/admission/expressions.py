@@ -36,7 +36,8 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Returns whether they hold, or the text of an error, to which the failure policy applies.
     Raises: ApiError if the objects cannot be converted.
     """
-    source, known = conditions_source(conditions), attributes.configured.derived(_programs)
+    source = conditions_source(conditions)
+    known = attributes.configured.derived(_programs)
     if source not in known:
         known[source] = await programs_of(source)
     return await Expressions(attributes).run(known[source], form, None, Evaluation.match)
@@ -89,7 +90,8 @@ class Expressions:
 
     async def _values(self, names: set[str], form: Resource) -> dict[str, Any]:
         """Makes the values of the variables that are named."""
-        attributes, values = self._attributes, dict[str, Any]()
+        attributes = self._attributes
+        values = dict[str, Any]()
         if "object" in names or "oldObject" in names:
             values["object"], values["oldObject"] = await attributes.objects(form)
         if "request" in names:

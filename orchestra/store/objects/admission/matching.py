@@ -50,7 +50,9 @@ def matching_form(rules: Sequence[Rule], is_equivalent: bool, attributes: Attrib
 
     That is the request's own form if possible. `is_equivalent` stands for that matchPolicy.
     """
-    own, operation, subresource = attributes.form, attributes.operation, attributes.subresource
+    own = attributes.form
+    operation = attributes.operation
+    subresource = attributes.subresource
     # All forms of a kind have one plural.
     rules = [
         each

@@ -69,7 +69,8 @@ class PodSecurity(InformedPlugin):
 
 def _additions(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
     """What can give a running pod more privileges, or another program the ones that it has."""
-    spec, annotations = pod.spec, pod.metadata.annotations
+    spec = pod.spec
+    annotations = pod.metadata.annotations
     asked = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}
     return (
         len(spec.ephemeralContainers),

@@ -68,7 +68,8 @@ class MissingIngressClass(InformedPlugin):
             return
         if await self._facts.current(INGRESS_CLASS, name) is not None:
             return
-        if (own := await self._facts.current(INGRESS_CLASS, OWN_CLASS)) is not None and is_served(own):
+        own = await self._facts.current(INGRESS_CLASS, OWN_CLASS)
+        if own is not None and is_served(own):
             request.how.warn(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
                 f'class "{OWN_CLASS}", or create "{name}" with the controller {CONTROLLER}'
@@ -87,7 +88,8 @@ class ServiceAddresses(Plugin):
         self._addresses = addresses
 
     async def admit(self, request: Request) -> None:
-        new, old = request.obj, request.old
+        new = request.obj
+        old = request.old
         if request.removes:
             request.claims += Claims(
                 released=release(old) + await self._addresses.release(old, addresses_of(old))

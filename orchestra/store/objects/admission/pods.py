@@ -49,7 +49,9 @@ class PodAccount(InformedPlugin):
             _keep_account(request)
 
     async def _complete(self, request: Request) -> None:
-        spec, name, namespace = request.obj.spec, account_of(request.obj), request.namespace
+        spec = request.obj.spec
+        name = account_of(request.obj)
+        namespace = request.namespace
         spec.serviceAccountName = spec.serviceAccount = name
         account = await self._facts.one(request, SERVICE_ACCOUNT, name, namespace)
         # A new namespace's first pod may be faster than the controller that makes the default account.
@@ -65,7 +67,8 @@ class PodAccount(InformedPlugin):
 
 def _keep_account(request: Request) -> None:
     """Lets a program replace a pod by the manifest that it created it from, as 0.4.0 did."""
-    spec, old = request.obj.spec, request.old.spec
+    spec = request.obj.spec
+    old = request.old.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.named(spec) is None and (name := token_volume.left_to_agent(old)):

@@ -47,7 +47,8 @@ class LimitRanger(InformedPlugin):
                 request.obj = await run_for(request.kind, _is_long(request, ranges), complete)
 
     async def admit(self, request: Request) -> None:
-        new, old = request.obj, request.old
+        new = request.obj
+        old = request.old
         if old is not None and new.spec == old.spec:
             return
         if ranges := await self._facts.all(request, LIMIT_RANGE, request.namespace):
@@ -125,7 +126,9 @@ class Quotas:
         return Claims([each for each in charges if each is not None], unchanged=[same])
 
     async def _charge(self, quota: core.ResourceQuota, request: Request) -> Claim | None:
-        kind, new, old = request.kind, request.obj, request.old
+        kind = request.kind
+        new = request.obj
+        old = request.old
         if kind is POD and (old is None or not quotas.unspecified(quota, old)):
             _forbid(request, quotas.unspecified(quota, new))
         now_ns = self._clock.wall_ns()

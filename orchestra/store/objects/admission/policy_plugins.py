@@ -30,7 +30,8 @@ class PolicyReviewer(Reviewer):
             attributes, self._objects
         )
         for policy in attributes.configured.derived(in_force):
-            if (form := policy.match.form(attributes)) and await policy.match.selectors.select(attributes):
+            form = policy.match.form(attributes)
+            if form and await policy.match.selectors.select(attributes):
                 await review.apply(policy, form)
         review.finish()
 

@@ -45,7 +45,8 @@ class Review:
 
     async def apply(self, policy: Policy, form: Resource) -> None:
         """Evaluates a policy that matches the request in a form. Raises: ApiError."""
-        attributes, wanted = self._attributes, policy.spec.paramKind
+        attributes = self._attributes
+        wanted = policy.spec.paramKind
         if wanted.kind and attributes.kinds.named(wanted.apiVersion, wanted.kind) is None:
             # A master that has just started may not know the kind yet.
             await self._objects.defined.catch_up()
@@ -142,7 +143,8 @@ class Review:
 
     def finish(self) -> None:
         """Reports the failures. Raises: the ApiError of the first denial."""
-        attributes, denial = self._attributes, self._denial
+        attributes = self._attributes
+        denial = self._denial
         for warning in self._warnings:
             attributes.warn(warning)
         if self._audited:

@@ -109,7 +109,8 @@ class Review:
                 await each.validate(self._attributes)
 
     def _show(self, managers: bytes | None) -> None:
-        request, attributes = self._request, self._attributes
+        request = self._request
+        attributes = self._attributes
         if attributes.part is _SCALE:
             attributes.obj = scaling.scale_of(request.obj, request.how.view)
         elif request.operation is not DELETE:
@@ -119,8 +120,10 @@ class Review:
 
     def _take(self, obj: ApiObject) -> None:
         """Makes a patched object that of the write. The caller's rights were checked for its place."""
-        request, shown = self._request, self._attributes.obj
-        own, before = obj.metadata, shown.metadata
+        request = self._request
+        shown = self._attributes.obj
+        own = obj.metadata
+        before = shown.metadata
         if not request.kind.namespaced:
             own.ClearField("namespace")
         elif own.namespace in ("", before.namespace):
@@ -170,7 +173,8 @@ class Reviewing:
 
     def begin(self, request: Write) -> Review | None:
         """Makes the write rely on the known configurations. Returns None if no reviewer wants it."""
-        kind, configured = request.kind, self.configurations.current
+        kind = request.kind
+        configured = self.configurations.current
         if kind in CONFIGURING:
             if not request.subresource:
                 request.claims += STAMPING
@@ -178,7 +182,8 @@ class Reviewing:
         request.premises[STAMP] = configured.holds
         if configured.is_empty or request.is_reviewed or (author := self._author()).is_exempt:
             return None
-        name, operation = (request.old or request.obj).metadata.name, request.operation.value
+        name = (request.old or request.obj).metadata.name
+        operation = request.operation.value
         attributes = self._attributes(
             operation,
             request.how.view or self._form(kind, request.obj),
@@ -188,7 +193,8 @@ class Reviewing:
             author,
             request,
         )
-        attributes.obj, attributes.old = None if request.operation is DELETE else request.obj, request.old
+        attributes.obj = None if request.operation is DELETE else request.obj
+        attributes.old = request.old
         if not (wanting := [each for each in self._reviewers if each.wants(attributes)]):
             return None
         if request.subresource == "scale":
@@ -225,7 +231,8 @@ class Reviewing:
         """
         if trusts_copy and self.configurations.current.is_empty:
             return obj
-        operation, author = CONNECT if isinstance(obj, dict) else CREATE.value, self._author()
+        operation = CONNECT if isinstance(obj, dict) else CREATE.value
+        author = self._author()
         form = resource if isinstance(resource, Resource) else self._form(resource)
         make = partial(self._attributes, operation, form, subresource, namespace, name, author, _Fresh())
         if author.is_exempt or (trusts_copy and not any(each.wants(make()) for each in self._reviewers)):
@@ -233,7 +240,8 @@ class Reviewing:
         if (await self.configurations.refresh()).is_empty:
             return obj
         attributes = make()
-        attributes.part, attributes.obj = part, obj
+        attributes.part = part
+        attributes.obj = obj
         attributes.take = partial(setattr, attributes, "obj")
         _describe(attributes, how, dry_run, None)
         wanting = [each for each in self._reviewers if each.wants(attributes)]
@@ -259,7 +267,8 @@ class Reviewing:
         author: Author,
         reliant: Reliant,
     ) -> Attributes:
-        configured, patience = self.configurations.current, author.patience
+        configured = self.configurations.current
+        patience = author.patience
         until = math.inf if patience is None else asyncio.get_running_loop().time() + patience
         return Attributes(
             operation, form, subresource, namespace, name, author, configured,
@@ -269,7 +278,8 @@ class Reviewing:
 
 def _describe(attributes: Attributes, how: WriteOptions, dry_run: bool, options: ApiObject) -> None:
     """Adds the options of a request. `options` are those of a delete."""
-    attributes.dry_run, attributes.warn = dry_run, how.warn
+    attributes.dry_run = dry_run
+    attributes.warn = how.warn
     if attributes.operation != CONNECT:
         fields: Json = dict(how.parameters) if options is None else served_json(options)
         if dry_run:

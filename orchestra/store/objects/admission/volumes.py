@@ -54,7 +54,8 @@ class ClaimGrowth(InformedPlugin):
     operations = (UPDATE,)
 
     async def admit(self, request: Request) -> None:
-        claim, old = request.obj, request.old
+        claim = request.obj
+        old = request.old
         had = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
         if storage_bytes(claim.spec.resources.requests) <= had:
             return

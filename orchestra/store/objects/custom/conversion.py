@@ -82,7 +82,8 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
         size += size_of(item)
         if size >= BATCH_BYTES or end - first == BATCH_OBJECTS or end == len(items):
             yield items[first:end]
-            first, size = end, 0
+            first = end
+            size = 0
 
 
 def _is_long(pairs: Sequence[tuple[Version, ApiObject]]) -> bool:
@@ -112,7 +113,8 @@ def _own_version(obj: ApiObject, form: Version) -> Version:
 
 
 def _advice(form: Version, why: Why) -> str:
-    client, name = form.definition.webhook.clientConfig, form.definition.name
+    client = form.definition.webhook.clientConfig
+    name = form.definition.name
     return (
         f'It is the webhook of the CustomResourceDefinition "{name}", and {advice.cause(client, why)}: '
         f"{advice.conversion_remedy(name, client, why)}"

@@ -32,7 +32,9 @@ class _Custom(Write):
 
     def bound(self, form: Version, converter: Converter, stored: ApiObject = None) -> Any:
         """Completes a new request, and returns it."""
-        self.form, self.converter, self.stored = form, converter, stored
+        self.form = form
+        self.converter = converter
+        self.stored = stored
         if self.how.strict and self.obj.schemaHash == form.schema_hash:
             # The door has settled it, to report its unknown fields.
             self._settled = self.obj.content
@@ -98,7 +100,8 @@ class _Custom(Write):
 
     async def _convert(self) -> ApiObject:
         """Makes `obj` what is to be stored. Returns it with the defaults that each read will give it."""
-        storage, obj = self.form.definition.storage, self.obj
+        storage = self.form.definition.storage
+        obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
         is_long = weight(obj.content) > LONG_BYTES or storage.is_slow_to_load
@@ -148,7 +151,8 @@ class CustomUpdate(_Custom, Update):
 
     def prepare(self, now_ns: int) -> bool:
         self.set_defaults()
-        wanted, old = self.obj, self.old
+        wanted = self.obj
+        old = self.old
         if self.how.strict:
             strict.check_update(wanted, old, self._part)
         if self.subresource == "status":
@@ -168,7 +172,8 @@ class CustomUpdate(_Custom, Update):
     @property
     def _is_outdated(self) -> bool:
         """Whether even the same object is stored otherwise now. Storage migration relies on such writes."""
-        storage, stored = self.form.definition.storage, self.stored
+        storage = self.form.definition.storage
+        stored = self.stored
         return bool(
             stored.apiVersion != storage.api_version
             or (self.form is storage and stored.content != self.old.content)

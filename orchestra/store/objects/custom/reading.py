@@ -100,7 +100,8 @@ class ServedWatch(ObjectWatch):
         super().__init__(
             store, decoder, Filter(form.stored, namespace, labels, of_metadata), revision, initial, feeds
         )
-        self._converter, self._form = converter, form
+        self._converter = converter
+        self._form = form
         # A batch that is read and not yet converted, and the revision before it.
         self._held: ObjectBatch | None = None
         self._before = 0
@@ -121,7 +122,8 @@ class ServedWatch(ObjectWatch):
         return replace(batch, events=events)
 
     async def _served(self, events: Sequence[ObjectEvent]) -> list[ObjectEvent]:
-        form, serial = self._form, self._form.serial
+        form = self._form
+        serial = self._form.serial
         known = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
         missing = [each.obj for each, found in zip(events, known, strict=True) if found is None]
         converted = iter(await self._converter.served(missing, form))

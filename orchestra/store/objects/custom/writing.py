@@ -87,9 +87,11 @@ class CustomWriter:
         size: about how many bytes `make` works on beside the old object.
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
-        old, is_unconverted = stored, how.view is None
+        old = stored
+        is_unconverted = how.view is None
         how = self.in_version(kind, self.as_stored(kind, how, stored))
-        form, name = cast("Version", how.view), stored.metadata.name
+        form = cast("Version", how.view)
+        name = stored.metadata.name
         if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
             raise NotFound(
                 f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name
@@ -118,7 +120,8 @@ class CustomWriter:
         await request.aside(request.set_defaults)
         if request.managers is not None:
             return
-        new, old = request.obj, request.old
+        new = request.obj
+        old = request.old
         scope = self._managers.scope(request.kind, request.subresource, request.how)
         pack = partial(recording.pack_after, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
@@ -156,8 +159,11 @@ class _Converting(CustomForm):
     """A version whose `from_stored` converts, as far as the conversions are known."""
 
     def __init__(self, form: Version, known: dict[tuple[str, bytes], ApiObject]) -> None:
-        self._form, self._known = form, known
-        self.api_version, self.kind, self.message = form.api_version, form.kind, form.message
+        self._form = form
+        self._known = known
+        self.api_version = form.api_version
+        self.kind = form.kind
+        self.message = form.message
         self.replicas_path = form.replicas_path
 
     @property

@@ -38,7 +38,8 @@ class Plan:
 
 def plan(seen: Observed, history: History) -> Plan:
     """Decides on an autoscaler whose target's scale has been read."""
-    spec, current = seen.autoscaler.spec, seen.scale.spec.replicas
+    spec = seen.autoscaler.spec
+    current = seen.scale.spec.replicas
     report = Report(seen.autoscaler, seen.wall_ns)
     report.status.currentReplicas = report.status.desiredReplicas = current
     if not any(each.type == ABLE and each.status == "True" for each in report.status.conditions):
@@ -90,8 +91,11 @@ def _selector_fault(seen: Observed) -> tuple[pacing.Why, pacing.Why] | None:
 
 
 def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
-    spec, current, now_ns = seen.autoscaler.spec, seen.scale.spec.replicas, seen.now_ns
-    proposals, errors = dict[int, Proposal](), dict[int, Unusable]()
+    spec = seen.autoscaler.spec
+    current = seen.scale.spec.replicas
+    now_ns = seen.now_ns
+    proposals = dict[int, Proposal]()
+    errors = dict[int, Unusable]()
     for index in range(len(spec.metrics)):
         try:
             proposals[index] = propose(seen, history, index)
@@ -113,7 +117,8 @@ def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
             _fail(report, spec, failures, statuses)
         return Plan(current, report, history, "", _URGENT_SECONDS if awaited else pacing.SYNC_SECONDS)
 
-    wanted, name = proposals[highest].replicas, _name(spec.metrics[highest])
+    wanted = proposals[highest].replicas
+    name = _name(spec.metrics[highest])
     paced = pacing.pace(
         spec,
         history,
@@ -149,7 +154,8 @@ def _fail(
     statuses: list[v2.MetricStatus],
 ) -> None:
     index, error = next(iter(failures.items()))
-    metric, source = spec.metrics[index], source_of(spec.metrics[index])
+    metric = spec.metrics[index]
+    source = source_of(spec.metrics[index])
     _stand_by(
         report, (_failed(metric), f"the HPA was unable to compute the replica count: {error}"), statuses
     )
@@ -185,7 +191,8 @@ def _statuses(
     autoscaler: v2.HorizontalPodAutoscaler, proposals: dict[int, Proposal], awaited: set[int]
 ) -> list[v2.MetricStatus]:
     """The value of each metric. One that is awaited keeps its last value, and one that failed has none."""
-    statuses, before = [], autoscaler.status.currentMetrics
+    statuses = []
+    before = autoscaler.status.currentMetrics
     for index, metric in enumerate(autoscaler.spec.metrics):
         status = v2.MetricStatus()
         if index in proposals:

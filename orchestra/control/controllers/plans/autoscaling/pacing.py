@@ -74,13 +74,15 @@ def pace(
     stable = _stabilized(spec, history, now_ns, current, wanted)
     able = READY
     if max(stable, spec.minReplicas) < floor:
-        stable, able = floor, _UNMEASURED
+        stable = floor
+        able = _UNMEASURED
     elif stable < wanted:
         able = UP_STABILIZED
     elif stable > max(wanted, spec.minReplicas):
         able = _DOWN_STABILIZED
 
-    replicas, limited = stable, WITHIN_RANGE
+    replicas = stable
+    limited = WITHIN_RANGE
     if stable > min(most, spec.maxReplicas):
         replicas, limited = (most, UP_LIMIT) if most < spec.maxReplicas else (spec.maxReplicas, _TOO_MANY)
     elif stable < max(least, spec.minReplicas):

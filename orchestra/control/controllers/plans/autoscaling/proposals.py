@@ -197,7 +197,8 @@ def _lasting(pod: core.Pod, only: str) -> list[core.Container]:
 
 
 def _request(pod: core.Pod, resource: str, container: str) -> int:
-    name, unit = pod.metadata.name, _MEASURED[resource][1]
+    name = pod.metadata.name
+    unit = _MEASURED[resource][1]
     if pod.spec.resources.requests and not container:
         if (amount := pod_amounts(pod.spec).get(resource)) is None:
             raise Unusable(f"missing pod-level request for {resource} in Pod {name}")
@@ -219,7 +220,9 @@ def _sample(load: Load | None, names: list[str], resource: str) -> _Sample | Non
 
 
 def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
-    resource, container, target = source.name, getattr(source, "container", ""), source.target
+    resource = source.name
+    container = getattr(source, "container", "")
+    target = source.target
     if resource not in _MEASURED:
         raise Unusable(f"unable to get metrics for resource {resource}: only cpu and memory are measured")
     if target.HasField("averageValue"):
@@ -227,7 +230,9 @@ def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
     else:
         requests = {pod.metadata.name: _request(pod, resource, container) for pod in seen.pods}
         aim = _utilization(target.averageUtilization, requests, resource)
-    samples, has_container, is_blind = dict[str, _Sample](), False, False
+    samples = dict[str, _Sample]()
+    has_container = False
+    is_blind = False
     for pod in seen.pods:
         names = [each.name for each in _lasting(pod, container)]
         has_container |= bool(names)
@@ -258,7 +263,8 @@ def _without_starts(
     An application may be ready before it has finished starting. Each new pod would then call for more.
     """
     since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in seen.pods}
-    first_ns, to_wall_ns = min(since[name] for name in values), seen.wall_ns - seen.now_ns
+    first_ns = min(since[name] for name in values)
+    to_wall_ns = seen.wall_ns - seen.now_ns
     most = max(
         value
         for name, value in values.items()
@@ -272,7 +278,8 @@ def _is_warming_up(seen: Observed, pod: core.Pod, sample: _Sample) -> bool:
     ready = condition(pod, "Ready")
     if ready is None or not pod.status.HasField("startTime"):
         return True
-    started_ns, since_ns = ns_of(pod.status.startTime), ns_of(ready.lastTransitionTime)
+    started_ns = ns_of(pod.status.startTime)
+    since_ns = ns_of(ready.lastTransitionTime)
     if seen.wall_ns < started_ns + _CPU_INITIALIZATION_NS:
         return ready.status == "False" or sample.began_ns + seen.wall_ns - seen.now_ns < since_ns
     return ready.status == "False" and since_ns < started_ns + _INITIAL_READINESS_NS
@@ -280,7 +287,8 @@ def _is_warming_up(seen: Observed, pod: core.Pod, sample: _Sample) -> bool:
 
 def _latecomers(joined: Mapping[str, int], samples: Mapping[str, _Sample]) -> list[str]:
     """The pods whose load may also be in the measurement of a pod that served before them."""
-    late, began_ns = [], math.inf
+    late = []
+    began_ns = math.inf
     by_time: dict[int, list[str]] = {}
     for name, joined_ns in joined.items():
         by_time.setdefault(joined_ns, []).append(name)
@@ -304,10 +312,13 @@ def _over_pods(
     """The proposal of a metric with a value for each pod. is_blind: a pod that may serve is not measured."""
     if not seen.pods:
         raise Unmeasured(_NO_PODS)
-    values, unready, missing = dict[str, int](), list[str](), list[str]()
+    values = dict[str, int]()
+    unready = list[str]()
+    missing = list[str]()
     joined: dict[str, int] = {}
     for pod in seen.pods:
-        name, uid = pod.metadata.name, pod.metadata.uid
+        name = pod.metadata.name
+        uid = pod.metadata.uid
         if uid in history.serving:
             joined[name] = history.serving[uid]
         if pod.status.phase == "Pending":
@@ -326,7 +337,8 @@ def _over_pods(
         raise Unmeasured("did not receive metrics for targeted pods (pods might be unready)")
 
     # The pods without a usable value get one that works against the change.
-    current, measured = seen.scale.spec.replicas, aim.ratio(values)
+    current = seen.scale.spec.replicas
+    measured = aim.ratio(values)
     if measured > 1:
         filled = _without_starts(seen, samples, values) if resource == "cpu" else values
         filled = filled | dict.fromkeys((*missing, *unready), 0)

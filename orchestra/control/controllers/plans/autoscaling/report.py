@@ -39,11 +39,14 @@ class Report:
 
     def set(self, type_: str, why: Why, *, holds: bool) -> None:
         """Sets a condition."""
-        conditions, status = self.status.conditions, str(holds)
+        conditions = self.status.conditions
+        status = str(holds)
         found = next((each for each in conditions if each.type == type_), None) or conditions.add(type=type_)
         if found.status != status:
             found.lastTransitionTime.CopyFrom(self._now)
-        found.status, found.reason, found.message = status, why[0], why[1][:_MESSAGE_LENGTH_MAX]
+        found.status = status
+        found.reason = why[0]
+        found.message = why[1][:_MESSAGE_LENGTH_MAX]
 
     def drop(self, reason: str) -> None:
         """Removes the condition that has this reason, if there is one."""
@@ -78,7 +81,9 @@ class Report:
 
     def is_news(self) -> bool:
         """Whether the status differs from the stored one by more than the noise of measurements."""
-        old, new, metrics = self._autoscaler.status, self.status, self._autoscaler.spec.metrics
+        old = self._autoscaler.status
+        new = self.status
+        metrics = self._autoscaler.spec.metrics
         return _essence(old) != _essence(new) or any(
             _has_moved(*each) for each in zip(metrics, old.currentMetrics, new.currentMetrics, strict=False)
         )
@@ -107,7 +112,9 @@ def _has_moved(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.MetricStatus
         return True
     if old == new or new.type != metric.type:
         return False
-    source, before, after = source_of(metric), source_of(old).current, source_of(new).current
+    source = source_of(metric)
+    before = source_of(old).current
+    after = source_of(new).current
     field = "value" if after.HasField("value") else "averageValue"
     try:
         was, is_now = (parse_quantity(getattr(each, field).string).milli() for each in (before, after))

@@ -23,7 +23,8 @@ _JOB: Final = "relocation"
 
 def plan(seen: Seen) -> Step:
     """Returns the next step towards a failover, if one is due."""
-    if (lost_ns := seen.lost_ns(seen.node)) is None or not _is_wanted(seen):
+    lost_ns = seen.lost_ns(seen.node)
+    if lost_ns is None or not _is_wanted(seen):
         return Wait()
     node, _ = _target(seen)
     if not node:
@@ -138,7 +139,8 @@ def _relocate(seen: Seen, copies: Copies, node: str) -> Step:
 
 def _relocated(copies: Copies, result: CopyResult) -> Write:
     assert copies.replica is not None
-    old, node = copies.replica.node, copies.replica_node
+    old = copies.replica.node
+    node = copies.replica_node
     copies.chores.append(Chore(old, "an outdated replica", [COPY_FOLDER]))
     copies.replica = replace(copies.replica, node=node, size=result.size, checksum=result.checksum)
     message = f"The replica has gone from node {old} to {node}, where the volume's pods can run"

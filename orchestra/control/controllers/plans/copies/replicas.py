@@ -38,7 +38,9 @@ def standing(seen: Seen) -> str:
     annotations = seen.volume.metadata.annotations
     if not seen.is_replicated or PROVIDED not in annotations:
         return ""
-    stored, lost_ns, ended_ns = annotations.get(STANDING, ""), seen.lost_ns(seen.node), seen.ended_ns
+    stored = annotations.get(STANDING, "")
+    lost_ns = seen.lost_ns(seen.node)
+    ended_ns = seen.ended_ns
     # Pods that end after their node has crashed have not been stopped, but given up.
     has_ended = ended_ns is not None and (lost_ns is None or ended_ns < lost_ns or seen.is_leaving(seen.node))
     if _is_stopping(seen) or (has_ended and (seen.begun_ns is None or (ended_ns or 0) >= seen.begun_ns)):
@@ -53,7 +55,8 @@ def standing(seen: Seen) -> str:
 
 def plan_copy(seen: Seen) -> Step:
     """Chooses the second node, and copies when it is time."""
-    copies, annotations = seen.copies(), seen.volume.metadata.annotations
+    copies = seen.copies()
+    annotations = seen.volume.metadata.annotations
     is_ready = PROVIDED in annotations and HOLD not in annotations and seen.is_up(seen.node)
     if not seen.is_replicated or copies.task or not is_ready:
         return Wait()
@@ -63,7 +66,8 @@ def plan_copy(seen: Seen) -> Step:
     if step := _place(seen, copies):
         return step
     node = copies.replica_node
-    if (trouble := seen.troubles.get(JOB)) and not copies.problem and trouble.tries > 1:
+    trouble = seen.troubles.get(JOB)
+    if trouble and not copies.problem and trouble.tries > 1:
         return _report(copies, trouble.message)
     if any(chore.node == node for chore in copies.chores):
         return Wait()
@@ -92,7 +96,8 @@ def _place(seen: Seen, copies: Copies) -> Step | None:
     The replicas of a pod's claims belong on one node. So the volume with the first name chooses for all.
     """
     peers = [seen, *(each for each in seen.company.others if each.is_replicated and each.node == seen.node)]
-    first, node = min(peers, key=lambda each: each.volume.metadata.name), copies.replica_node
+    first = min(peers, key=lambda each: each.volume.metadata.name)
+    node = copies.replica_node
     chosen = "" if first is seen else first.copies().replica_node
     if chosen and chosen != node and seen.is_up(chosen):
         return _switch(copies, chosen)
@@ -119,15 +124,14 @@ def _best(seen: Seen, first: Seen, full: set[str]) -> str:
     It prefers a node with room for the copies and the pods, then the one that has the last replica, then one
     in another zone. A hash spreads volumes over the nodes that remain.
     """
-    nodes, last = seen.nodes(), first.copies().replica
+    nodes = seen.nodes()
+    last = first.copies().replica
     zones = {node.metadata.name: node.metadata.labels.get(_ZONE) for node in nodes}
 
     def rank(node: core.Node) -> tuple[bool, bool, bool, bool, int]:
         name = node.metadata.name
-        is_new, spread = (
-            not last or name != last.node,
-            zlib.crc32(f"{name}/{first.volume.metadata.name}".encode()),
-        )
+        is_new = not last or name != last.node
+        spread = zlib.crc32(f"{name}/{first.volume.metadata.name}".encode())
         return name in full, bool(seen.why_crowded(node)), is_new, zones[name] == zones.get(seen.node), spread
 
     fit = [
@@ -143,13 +147,16 @@ def _best(seen: Seen, first: Seen, full: set[str]) -> str:
 def _switch(copies: Copies, node: str) -> Step:
     if copies.replica_node not in ("", node, copies.replica.node if copies.replica else ""):
         copies.chores.append(Chore(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
-    copies.replica_node, copies.problem = node, ""
+    copies.replica_node = node
+    copies.problem = ""
     return Write(copies)
 
 
 def _copied(seen: Seen, copies: Copies, result: CopyResult) -> Write:
     """Records a finished replica. If the data has not changed, the record stays as it is."""
-    old, node, events = copies.replica, copies.replica_node, []
+    old = copies.replica
+    node = copies.replica_node
+    events = []
     if old is None or old.node != node or copies.problem:
         events.append(Event("Normal", "Replicated", f"The volume has a replica on node {node}"))
     if old and old.node != node:

@@ -107,7 +107,8 @@ def _problem(seen: Seen, copies: Copies, task: Task) -> tuple[str, int | None]:
 
 
 def _refusal(seen: Seen, copies: Copies, task: Task) -> str:
-    annotations, exists = seen.volume.metadata.annotations, copies.named(task.name) is not None
+    annotations = seen.volume.metadata.annotations
+    exists = copies.named(task.name) is not None
     if task.cancelled:
         return "it was cancelled"
     if task.verb not in (record.MOVE, record.SNAPSHOT, record.RESTORE, record.REMOVE):
@@ -162,7 +163,8 @@ def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
     doomed = copies.named(task.name)
     assert doomed is not None
     if doomed is copies.replica:
-        copies.replica, copies.replica_node = None, ""
+        copies.replica = None
+        copies.replica_node = ""
     else:
         copies.snapshots.remove(doomed)
     copies.chores.append(Chore(doomed.node, f"snapshot {doomed.name}", [doomed.folder]))
@@ -192,7 +194,8 @@ def _advance(seen: Seen, copies: Copies, task: Task) -> Step:
             return Stop(running) if running else Wait()
         if task.verb == record.RESTORE:
             return begin_install(copies, task)
-    source, target = _source(seen, copies, task), _incoming(task)
+    source = _source(seen, copies, task)
+    target = _incoming(task)
     if task.verb == record.SNAPSHOT:
         target = seen.snapshot(task.name, task.node, task.id).folder
     elif (task.verb, task.stage) == (record.MOVE, record.COPYING):
@@ -208,7 +211,8 @@ def _is_left_behind(seen: Seen, task: Task, pod: core.Pod) -> bool:
 
 
 def _copied(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write:
-    task.problem, task.summary = "", f"checksum {result.checksum[:16]}"
+    task.problem = ""
+    task.summary = f"checksum {result.checksum[:16]}"
     if task.verb == record.SNAPSHOT:
         made = seen.snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(made, size=result.size, checksum=result.checksum))
@@ -233,13 +237,16 @@ def _next_stage(seen: Seen, copies: Copies, task: Task) -> Write:
     # A long copy leaves time for the node to be cordoned, or to fill up.
     if why := _place_refusal(seen, task):
         return give_up(seen, why)
-    task.stage, task.pods = record.STOPPING, [pod.metadata.uid for pod in seen.pods if pod.spec.nodeName]
+    task.stage = record.STOPPING
+    task.pods = [pod.metadata.uid for pod in seen.pods if pod.spec.nodeName]
     return Write(copies)
 
 
 def begin_install(copies: Copies, task: Task) -> Write:
     """Enters the last stage, which uses up a replica on the task's node."""
-    copies.task, task.stage, task.pods = task, record.INSTALLING, []
+    copies.task = task
+    task.stage = record.INSTALLING
+    task.pods = []
     if copies.replica and copies.replica.node == task.node:
         copies.replica = None
     if copies.replica_node == task.node:
@@ -265,7 +272,8 @@ def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Wr
     if task.verb != record.MOVE:
         chore.keep = seen.snapshot(f"before-{task.verb}-{task.id}", seen.node, task.id)
     elif record.COPY_SECONDS in seen.parameters and not copies.replica and not copies.replica_node:
-        chore.keep, copies.replica_node = Copy(REPLICA, seen.node, COPY_FOLDER, seen.time), seen.node
+        chore.keep = Copy(REPLICA, seen.node, COPY_FOLDER, seen.time)
+        copies.replica_node = seen.node
     else:
         chore.remove = [DATA_FOLDER]
     copies.chores.append(chore)

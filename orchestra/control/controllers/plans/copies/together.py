@@ -38,7 +38,8 @@ def joined(seen: Seen) -> Task | None:
 def refusal(seen: Seen, task: Task) -> str:
     """Why the other claims cannot follow a move now; "" if they can."""
     for other in followers(seen, task):
-        if (busy := other.copies().task) and not _move_of(other, task.node):
+        busy = other.copies().task
+        if busy and not _move_of(other, task.node):
             return f"its pods also need {other.claim}, which is busy with the {title(busy)}"
     return ""
 
@@ -46,7 +47,8 @@ def refusal(seen: Seen, task: Task) -> str:
 def failure(seen: Seen, task: Task) -> str:
     """Says how the move of another claim has failed, or returns ""."""
     for other in followers(seen, task):
-        if (ended := other.copies().ended) and ended.id == task.id and ended.failed:
+        ended = other.copies().ended
+        if ended and ended.id == task.id and ended.failed:
             return f"its pods also need {other.claim}: {ended.message.partition(' has failed: ')[2]}"
     return ""
 

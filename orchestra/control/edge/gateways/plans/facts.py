@@ -17,8 +17,12 @@ Json = dict[str, Any]
 # Something that a plan has read or has stated. The Ref of an object is one.
 Fact = tuple[Hashable, ...]
 
-GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE = "GatewayClass", "Gateway", "HTTPRoute", "GRPCRoute"
-GRANT, TLS_POLICY = "ReferenceGrant", "BackendTLSPolicy"
+GATEWAY_CLASS = "GatewayClass"
+GATEWAY = "Gateway"
+HTTP_ROUTE = "HTTPRoute"
+GRPC_ROUTE = "GRPCRoute"
+GRANT = "ReferenceGrant"
+TLS_POLICY = "BackendTLSPolicy"
 ROUTE_KINDS: Final = (HTTP_ROUTE, GRPC_ROUTE)
 POOL: Final[Fact] = ("pool",)
 
@@ -84,13 +88,12 @@ class Relation(Generic[A, B]):
 
     def replace(self, owner: A, keys: Iterable[B]) -> list[B]:
         """Replaces an owner's keys, and returns the keys that it has gained or lost."""
-        before, after = self._keys.pop(owner, {}), dict.fromkeys(keys)
+        before = self._keys.pop(owner, {})
+        after = dict.fromkeys(keys)
         if after:
             self._keys[owner] = after
-        gained, lost = (
-            [key for key in after if key not in before],
-            [key for key in before if key not in after],
-        )
+        gained = [key for key in after if key not in before]
+        lost = [key for key in before if key not in after]
         for key in gained:
             self._owners.setdefault(key, {})[owner] = None
         for key in lost:
@@ -117,7 +120,8 @@ class Facts:
     """One plan's view of the cluster. `read` collects all on which the plan depends."""
 
     def __init__(self, cluster: Cluster, stated: Relation[Ref, Fact]) -> None:
-        self._cluster, self._stated = cluster, stated
+        self._cluster = cluster
+        self._stated = stated
         self.read: dict[Fact, None] = {}
 
     def backend(self, namespace: str, name: str) -> core.Service:

@@ -146,7 +146,8 @@ def _share(plan: GatewayPlan, its_class: ClassPlan, facts: Facts, is_older: Call
     """Serves a Gateway on the nodes' ports too, unless an older one has some of its hosts there."""
     shared = {}
     for listener in _accepted(plan):
-        port, name = listener.port, listener.hostname
+        port = listener.port
+        name = listener.hostname
         if port not in its_class.node_ports:
             plan.why_unshared = (
                 f"Port {port} is not open on the nodes: the class's annotation {NODE_PORTS_ANNOTATION} "

@@ -66,9 +66,11 @@ def judge_listeners(gateway: Given, facts: Facts) -> list[Listener]:
     for listener in known:
         for other in (each for each in known if each.port == listener.port and each is not listener):
             if other.protocol != listener.protocol:
-                reason, what = "ProtocolConflict", f"with the protocol {other.protocol}"
+                reason = "ProtocolConflict"
+                what = f"with the protocol {other.protocol}"
             elif other.hostname == listener.hostname:
-                reason, what = "HostnameConflict", "with the same hostname"
+                reason = "HostnameConflict"
+                what = "with the same hostname"
             else:
                 continue
             message = f'The listener "{other.name}" has port {other.port} too, {what}'
@@ -141,7 +143,8 @@ def _checks_clients(spec: Json, listener: Json) -> bool:
 
 def _certify(listener: Listener, gateway: Given, secrets: Sequence[Ref], facts: Facts) -> None:
     """Gives a listener its certificates if all of them are usable."""
-    certificates, reason = [], "Invalid"
+    certificates = []
+    reason = "Invalid"
     try:
         if not secrets:
             raise Unresolved("InvalidCertificateRef", "An HTTPS listener needs tls.certificateRefs")

@@ -46,7 +46,10 @@ class Planner:
     def __init__(
         self, table: Table, cluster: Cluster, ports: TargetPorts, planned: Callable[[Ref], None]
     ) -> None:
-        self._table, self._cluster, self._ports, self._planned = table, cluster, ports, planned
+        self._table = table
+        self._cluster = cluster
+        self._ports = ports
+        self._planned = planned
         self.classes: dict[Ref, ClassPlan] = {}
         self.gateways: dict[Ref, GatewayPlan] = {}
         self.routes: dict[Ref, RoutePlan] = {}
@@ -99,7 +102,8 @@ class Planner:
     def _state(self, ref: Ref, facts: Iterable[Fact]) -> None:
         for fact in self._stated.replace(ref, list(facts)):
             self.changed(fact)
-            if isinstance(gateway := fact[1], Ref):
+            gateway = fact[1]
+            if isinstance(gateway, Ref):
                 # It is an attachment, which the Gateway's status counts.
                 self._planned(gateway)
 
@@ -110,7 +114,8 @@ class Planner:
         self.changed(ref)
 
     def _plan_gateway(self, ref: Ref, given: Given | None, facts: Facts) -> Iterable[Fact]:
-        before, plan = self.gateways.get(ref), None
+        before = self.gateways.get(ref)
+        plan = None
         if given is not None:
             class_ref = Ref(GATEWAY_CLASS, "", given.spec["gatewayClassName"])
             facts.read[class_ref] = None

@@ -126,7 +126,8 @@ def _node_addresses(plan: GatewayPlan, observed: Observed) -> list[str]:
 
 def _service_addresses(plan: GatewayPlan, observed: Observed) -> Sequence[str]:
     """A load balancer's address is shown before it is served, because DNS and certificates need it first."""
-    if isinstance(service := observed.service, str):
+    service = observed.service
+    if isinstance(service, str):
         return ()
     if service.spec.type == "LoadBalancer":
         return [each.ip or each.hostname for each in service.status.loadBalancer.ingress]

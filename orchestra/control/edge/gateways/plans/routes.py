@@ -61,7 +61,8 @@ def plan_route(route: Given, facts: Facts, gateways: Mapping[Ref, GatewayPlan]) 
     plan = RoutePlan(route.metadata.generation)
     try:
         rules = RouteRules(route, facts)
-        plan.resolved, plan.dropped = rules.resolved, rules.dropped
+        plan.resolved = rules.resolved
+        plan.dropped = rules.dropped
         if not rules.are_all_dropped:
             _attach(plan, route, parents, rules, facts)
             return plan
@@ -80,7 +81,8 @@ def _attach(
     facts: Facts,
 ) -> None:
     hosts: dict[HostKey, HostPart] = {}
-    part, pairs = HostPart(rules.rules), 0
+    part = HostPart(rules.rules)
+    pairs = 0
     for parent, gateway in parents:
         verdict, matching = _match(route, parent, gateway, facts)
         plan.parents.append((parent, verdict))
@@ -100,7 +102,8 @@ def _match(
     route: Given, parent: Json, gateway: GatewayPlan, facts: Facts
 ) -> tuple[Verdict, list[tuple[Listener, list[str]]]]:
     """The condition Accepted for one parentRef, and its listeners with the route's hostnames at each."""
-    section, port = parent.get("sectionName"), parent.get("port")
+    section = parent.get("sectionName")
+    port = parent.get("port")
     named = [each for each in gateway.listeners if section in (None, each.name) and port in (None, each.port)]
     if not named:
         wanted = " and ".join([f'the name "{section}"'] * bool(section) + [f"port {port}"] * bool(port))

@@ -46,7 +46,8 @@ class RouteRules:
     """
 
     def __init__(self, route: Given, facts: Facts) -> None:
-        self._ref, self._facts = route.ref, facts
+        self._ref = route.ref
+        self._facts = facts
         self._is_grpc = route.ref.kind == GRPC_ROUTE
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
@@ -85,7 +86,8 @@ class RouteRules:
         self._keep(matches, action)
 
     def _keep(self, matches: Iterable[routes.Rule], action: routes.Rule, widens: str | None = None) -> None:
-        action.source, action.grpc = str(self._ref), self._is_grpc
+        action.source = str(self._ref)
+        action.grpc = self._is_grpc
         for rule in matches:
             rule.MergeFrom(action)
             self.rules.append(ranked(rule, widens=widens))
@@ -99,7 +101,8 @@ class RouteRules:
 
     def _http_match(self, given: Json) -> routes.Rule:
         path = given.get("path", {})
-        kind, value = _PATH_TYPES[path.get("type", "PathPrefix")], path.get("value", "/")
+        kind = _PATH_TYPES[path.get("type", "PathPrefix")]
+        value = path.get("value", "/")
         return routes.Rule(
             path=self._match(kind, value.rstrip("/") if kind == routes.Match.PREFIX else value),
             method=given.get("method", ""),
@@ -109,7 +112,8 @@ class RouteRules:
 
     def _grpc_match(self, given: Json) -> routes.Rule:
         asked = given.get("method", {})
-        service, method = asked.get("service", ""), asked.get("method", "")
+        service = asked.get("service", "")
+        method = asked.get("method", "")
         if asked.get("type") == "RegularExpression":
             path = self._match(routes.Match.PATTERN, f"/{self._segment(service)}/{self._segment(method)}")
         elif not method:
@@ -176,8 +180,11 @@ class RouteRules:
         return rule
 
     def _backend(self, given: Json) -> routes.Backend:
-        namespace, name = given.get("namespace") or self._ref.namespace, given["name"]
-        group, kind, number = given.get("group", ""), given.get("kind", "Service"), given.get("port", 0)
+        namespace = given.get("namespace") or self._ref.namespace
+        name = given["name"]
+        group = given.get("group", "")
+        kind = given.get("kind", "Service")
+        number = given.get("port", 0)
         if (group, kind) != ("", "Service"):
             raise Unresolved("InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported')
         self._facts.check_grant(self._ref, Ref(kind, namespace, name))
@@ -216,7 +223,8 @@ def _apply_filters(given: Json, target: routes.Rule | routes.Backend, has_prefix
             target.filters.host = each["urlRewrite"].get("hostname", "")
             _change_path(each["urlRewrite"], target.filters.path, has_prefix)
         elif kind == "RequestRedirect" and isinstance(target, routes.Rule):
-            asked, redirect = each["requestRedirect"], target.redirect
+            asked = each["requestRedirect"]
+            redirect = target.redirect
             redirect.status, redirect.port = asked.get("statusCode", 302), asked.get("port", 0)
             redirect.scheme, redirect.host = asked.get("scheme", ""), asked.get("hostname", "")
             _change_path(asked, redirect.path, has_prefix)

@@ -49,7 +49,8 @@ FEATURES: Final = (
 )
 _MESSAGE_LENGTH_MAX: Final = 1024
 # The limits of the definitions.
-_CONDITIONS_MAX, _PARENTS_MAX = 8, 32
+_CONDITIONS_MAX = 8
+_PARENTS_MAX = 32
 
 
 def _conditions(before: Json, wanted: Mapping[str, Verdict | None], generation: int, now: str) -> list[Json]:

@@ -70,7 +70,8 @@ class Calls:
 
         Raises: the webhook's denial; InternalError if the call fails and that is not to be ignored.
         """
-        record, now = self.records.get(hook.key) or self.records.setdefault(hook.key, Record()), _now()
+        record = self.records.get(hook.key) or self.records.setdefault(hook.key, Record())
+        now = _now()
         left = attributes.author.seconds_left()
         seconds = min(hook.spec.timeoutSeconds, attributes.patient_until - now)
         is_cut_short = left is not None and left - _MARGIN_SECONDS < seconds
@@ -79,7 +80,8 @@ class Calls:
         outcome = "failed"
         try:
             verdict, operations = await self._ask(hook, record, attributes, form, seconds)
-            outcome, record.failure = "denied" if verdict.refusal else "allowed", None
+            outcome = "denied" if verdict.refusal else "allowed"
+            record.failure = None
         except (RemoteError, reviews.BadAnswer) as error:
             is_remote = isinstance(error, RemoteError)
             why = error.why if isinstance(error, RemoteError) else Why.BAD_ANSWER
@@ -93,7 +95,8 @@ class Calls:
             is_needed = attributes.configured.derived(Hooks).is_needed_by_one(attributes)
             if not (may_pass or is_needed) and attributes.author.patience is None:
                 raise _blocked(hook, failure) from None
-            outcome, sort = "ignored", "mutation" if hook.is_mutating else "validating"
+            outcome = "ignored"
+            sort = "mutation" if hook.is_mutating else "validating"
             attributes.annotate(f"failed-open.{annotation(sort, hook, round_)}", hook.name)
             return []
         finally:

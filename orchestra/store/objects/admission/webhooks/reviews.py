@@ -107,7 +107,8 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
     if (api_version, kind) != (f"{GROUP}/v1", "AdmissionReview"):
         got = f"{api_version if '/' in api_version else f'/{api_version}'}, Kind={kind}"
         raise _invalid(f"expected webhook response of {GROUP}/v1, Kind=AdmissionReview, got {got}")
-    patch_type, has_type = _field(response, "patchType", str), response.get("patchType") is not None
+    patch_type = _field(response, "patchType", str)
+    has_type = response.get("patchType") is not None
     if not is_mutating and (has_patch or has_type):
         raise _invalid(f"validating webhook may not return response.{'patch' if has_patch else 'patchType'}")
     if has_patch != has_type:
@@ -119,7 +120,8 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
 
 def _refusal(name: str, given: Json) -> ApiError:
     """The error of a denial. REST sends its Status, with whatever code and reason the webhook has chosen."""
-    reason, code = _text(_field(given, "reason", str), 1024), _field(given, "code", int)
+    reason = _text(_field(given, "reason", str), 1024)
+    code = _field(given, "code", int)
     why = _text(_field(given, "message", str)) or reason
     message = f'admission webhook "{name}" denied the request' + (
         f": {why}" if why else " without explanation"
