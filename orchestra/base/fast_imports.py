@@ -14,7 +14,7 @@ import os
 import struct
 import sys
 from collections.abc import Sequence
-from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import MAGIC_NUMBER
 from types import CodeType
 
@@ -90,5 +90,5 @@ def use_fast_imports() -> None:
     """Installs the shortcut. Only a program's entry point may call this."""
     # With these options the cache has other names.
     if not sys.flags.optimize and sys.pycache_prefix is None:
-        # Before Python's own finders, but after the one of `orchestra.moved`.
-        sys.meta_path.insert(sys.meta_path.index(BuiltinImporter), _OwnModuleFinder())
+        # Also before the finder of `orchestra.moved`: Orchestra's own programs use no old paths.
+        sys.meta_path.insert(0, _OwnModuleFinder())

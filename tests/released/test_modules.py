@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from orchestra.moved import MOVED, MOVED_NAMES, new_path
+from orchestra.moved import MOVED_NAMES
+from orchestra.moved.modules import MOVED, new_path
 from tests.released.site import ROOT
 from tests.released.versions import RELEASED
 
@@ -14,29 +15,35 @@ from tests.released.versions import RELEASED
 MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
 
 
+def is_in_the_tree(module: str) -> bool:
+    path = ROOT / ("agents" if module.startswith("orchestra_agent") else "") / module.replace(".", "/")
+    return path.with_suffix(".py").exists() or (path / "__init__.py").exists()
+
+
 def test_an_old_path_yields_the_module_of_today() -> None:
     assert len(MODULES) > 500
     for path, *names in MODULES:
-        if new_path(path):
+        current = path if is_in_the_tree(path) else new_path(path)
+        if current != path:
             # `from package import module` comes first, because the other form would leave it nothing to find.
             package, _, last = path.rpartition(".")
             assert hasattr(__import__(package, fromlist=[last]), last), path
         module = importlib.import_module(path)
-        assert module.__name__ == module.__spec__.name == (new_path(path) or path)
+        assert module.__name__ == module.__spec__.name == current
         assert module is sys.modules[module.__name__]
         assert [name for name in names if not hasattr(module, name)] == []
 
 
 def test_names_that_have_left_a_module_are_found_there() -> None:
     for path, names in MOVED_NAMES.items():
-        module = importlib.import_module(f"orchestra.{path}")
+        module = importlib.import_module(path)
         assert [name for name in names if name in vars(module) or not hasattr(module, name)] == []
         assert not hasattr(module, "nothing")
 
 
 def test_every_row_of_the_table_serves_a_released_module() -> None:
     paths = [f"{path}." for path, *_ in MODULES]
-    rows = [f"orchestra.{old.rstrip('.')}." for old in MOVED]
+    rows = [f"{old}." for old in MOVED]
     assert [row for row in rows if not any(path.startswith(row) for path in paths)] == []
 
 
@@ -63,4 +70,5 @@ def test_orchestra_itself_uses_no_old_path() -> None:
     lines = (line.split() for source in sources for line in source.read_text().splitlines())
     imported = {words[1] for words in lines if words[:1] == ["from"] and words[2:3] == ["import"]}
     assert len(imported) > 500
-    assert sorted(filter(new_path, imported)) == []
+    own = {module for module in imported if module.startswith("orchestra")}
+    assert sorted(module for module in own if not is_in_the_tree(module)) == []

@@ -1,0 +1,186 @@
+"""The table of modules that have moved since a release. The import hook in this package reads it."""
+
+# Old path: today's path. A package takes its modules along, unless a longer row names them.
+MOVED = {
+    "orchestra.access": "orchestra.security.access",
+    "orchestra.apiserver": "orchestra.api.grpc",
+    "orchestra.apiserver.agents": "orchestra.control.agents",
+    "orchestra.apiserver.agents.service": "orchestra.api.grpc.agent_service",
+    "orchestra.apiserver.forwarding": "orchestra.api.requests.forwarding",
+    "orchestra.apiserver.metrics": "orchestra.api.requests.usage",
+    "orchestra.apiserver.pod_streams": "orchestra.api.requests.pod_streams",
+    "orchestra.auth": "orchestra.security.auth",
+    "orchestra.backups": "orchestra.master.backups",
+    "orchestra.building": "orchestra.images.building",
+    "orchestra.cli.agent": "orchestra.cli.daemons.agent",
+    "orchestra.cli.archives": "orchestra.cli.pods.archives",
+    "orchestra.cli.arguments": "orchestra.cli.resources.arguments",
+    "orchestra.cli.attaching": "orchestra.cli.verbs.attaching",
+    "orchestra.cli.backup_flags": "orchestra.cli.daemons.backup_flags",
+    "orchestra.cli.building_flags": "orchestra.cli.images.building_flags",
+    "orchestra.cli.changes": "orchestra.cli.resources.changes",
+    "orchestra.cli.cluster_checks": "orchestra.cli.verbs.cluster_checks",
+    "orchestra.cli.config_sources": "orchestra.cli.resources.config_sources",
+    "orchestra.cli.draining": "orchestra.client.waiting.draining",
+    "orchestra.cli.etcd_flags": "orchestra.cli.daemons.etcd_flags",
+    "orchestra.cli.files": "orchestra.cli.resources.files",
+    "orchestra.cli.finding": "orchestra.cli.resources.finding",
+    "orchestra.cli.flag_file": "orchestra.hosts.services.flag_file",
+    "orchestra.cli.flag_sources": "orchestra.cli.daemons.flag_sources",
+    "orchestra.cli.fleet_commands": "orchestra.cli.verbs.fleet_commands",
+    "orchestra.cli.fleets": "orchestra.cli.verbs.fleets",
+    "orchestra.cli.generated": "orchestra.cli.resources.generated",
+    "orchestra.cli.jobs": "orchestra.client.waiting.jobs",
+    "orchestra.cli.local_addresses": "orchestra.hosts.local.addresses",
+    "orchestra.cli.local_cluster": "orchestra.hosts.local.cluster",
+    "orchestra.cli.local_process": "orchestra.hosts.local.process",
+    "orchestra.cli.maintenance_flags": "orchestra.cli.daemons.maintenance_flags",
+    "orchestra.cli.master": "orchestra.cli.daemons.master",
+    "orchestra.cli.master_flags": "orchestra.cli.daemons.master_flags",
+    "orchestra.cli.masters_images": "orchestra.cli.images.masters_images",
+    "orchestra.cli.network_flags": "orchestra.cli.daemons.network_flags",
+    "orchestra.cli.overrides": "orchestra.cli.verbs.overrides",
+    "orchestra.cli.pod_arguments": "orchestra.cli.pods.pod_arguments",
+    "orchestra.cli.printing.jsonpath": "orchestra.objects.syntax.jsonpath",
+    "orchestra.cli.processes": "orchestra.aio.lifetime",
+    "orchestra.cli.pulls": "orchestra.client.waiting.pulls",
+    "orchestra.cli.raw": "orchestra.cli.verbs.raw",
+    "orchestra.cli.readiness": "orchestra.hosts.local.readiness",
+    "orchestra.cli.reloading": "orchestra.cli.daemons.reloading",
+    "orchestra.cli.replacements": "orchestra.client.waiting.replacements",
+    "orchestra.cli.revisions": "orchestra.client.revisions",
+    "orchestra.cli.security_flags": "orchestra.cli.daemons.security_flags",
+    "orchestra.cli.service_addresses": "orchestra.cli.verbs.service_addresses",
+    "orchestra.cli.setting": "orchestra.cli.resources.setting",
+    "orchestra.cli.shipping": "orchestra.cli.images.shipping",
+    "orchestra.cli.static_pods": "orchestra.hosts.static_pods",
+    "orchestra.cli.stored_backups": "orchestra.cli.verbs.stored_backups",
+    "orchestra.cli.terminal": "orchestra.cli.pods.terminal",
+    "orchestra.cli.unready": "orchestra.client.waiting.unready",
+    "orchestra.cli.up": "orchestra.cli.verbs.up",
+    "orchestra.cli.waiting": "orchestra.client.waiting.watches",
+    "orchestra.cli.watched_folder": "orchestra.hosts.local.watched_folder",
+    "orchestra.cluster": "orchestra.store.replication",
+    "orchestra.controllers": "orchestra.control.controllers",
+    "orchestra.distribution": "orchestra.images.distribution",
+    "orchestra.doctor": "orchestra.hosts.doctor",
+    "orchestra.doctor.cluster": "orchestra.objects.findings.cluster",
+    "orchestra.doctor.findings": "orchestra.objects.findings.finding",
+    "orchestra.etcdapi": "orchestra.api.etcd",
+    "orchestra.fleet": "orchestra.hosts.fleet",
+    "orchestra.hosts.doctor.certificates": "orchestra.objects.findings.certificates",
+    "orchestra.http2": "orchestra.aio.http2",
+    "orchestra.machine": "orchestra.hosts.services",
+    "orchestra.machine.notify": "orchestra.aio.notify",
+    "orchestra.mvcc": "orchestra.store.mvcc",
+    "orchestra.objects.absent_kinds": "orchestra.objects.kinds.resources",
+    "orchestra.objects.controller_revisions": "orchestra.objects.workloads.controller_revisions",
+    "orchestra.objects.deletion": "orchestra.objects.generic.deletion",
+    "orchestra.objects.indexes": "orchestra.objects.workloads.indexes",
+    "orchestra.objects.jobs": "orchestra.objects.workloads.jobs",
+    "orchestra.objects.kinds.certificate_signing_request": (
+        "orchestra.objects.strategies.certificate_signing_request"
+    ),
+    "orchestra.objects.kinds.cluster_role": "orchestra.objects.strategies.cluster_role",
+    "orchestra.objects.kinds.cluster_role_binding": "orchestra.objects.strategies.cluster_role_binding",
+    "orchestra.objects.kinds.cluster_trust_bundle": "orchestra.objects.strategies.cluster_trust_bundle",
+    "orchestra.objects.kinds.config_map": "orchestra.objects.strategies.config_map",
+    "orchestra.objects.kinds.controller_revision": "orchestra.objects.strategies.controller_revision",
+    "orchestra.objects.kinds.cron_job": "orchestra.objects.strategies.cron_job",
+    "orchestra.objects.kinds.daemon_set": "orchestra.objects.strategies.daemon_set",
+    "orchestra.objects.kinds.deployment": "orchestra.objects.strategies.deployment",
+    "orchestra.objects.kinds.device_class": "orchestra.objects.strategies.device_class",
+    "orchestra.objects.kinds.device_taint_rule": "orchestra.objects.strategies.device_taint_rule",
+    "orchestra.objects.kinds.endpoint_slice": "orchestra.objects.strategies.endpoint_slice",
+    "orchestra.objects.kinds.endpoints": "orchestra.objects.strategies.endpoints",
+    "orchestra.objects.kinds.event": "orchestra.objects.strategies.event",
+    "orchestra.objects.kinds.ip_address": "orchestra.objects.strategies.ip_address",
+    "orchestra.objects.kinds.job": "orchestra.objects.strategies.job",
+    "orchestra.objects.kinds.lease": "orchestra.objects.strategies.lease",
+    "orchestra.objects.kinds.limit_range": "orchestra.objects.strategies.limit_range",
+    "orchestra.objects.kinds.namespace": "orchestra.objects.strategies.namespace",
+    "orchestra.objects.kinds.node": "orchestra.objects.strategies.node",
+    "orchestra.objects.kinds.persistent_volume": "orchestra.objects.strategies.persistent_volume",
+    "orchestra.objects.kinds.persistent_volume_claim": "orchestra.objects.strategies.persistent_volume_claim",
+    "orchestra.objects.kinds.pod": "orchestra.objects.strategies.pod",
+    "orchestra.objects.kinds.pod_disruption_budget": "orchestra.objects.strategies.pod_disruption_budget",
+    "orchestra.objects.kinds.pod_template": "orchestra.objects.strategies.pod_template",
+    "orchestra.objects.kinds.priority_class": "orchestra.objects.strategies.priority_class",
+    "orchestra.objects.kinds.replica_set": "orchestra.objects.strategies.replica_set",
+    "orchestra.objects.kinds.replication_controller": "orchestra.objects.strategies.replication_controller",
+    "orchestra.objects.kinds.resource_claim": "orchestra.objects.strategies.resource_claim",
+    "orchestra.objects.kinds.resource_claim_template": "orchestra.objects.strategies.resource_claim_template",
+    "orchestra.objects.kinds.resource_quota": "orchestra.objects.strategies.resource_quota",
+    "orchestra.objects.kinds.resource_slice": "orchestra.objects.strategies.resource_slice",
+    "orchestra.objects.kinds.role": "orchestra.objects.strategies.role",
+    "orchestra.objects.kinds.role_binding": "orchestra.objects.strategies.role_binding",
+    "orchestra.objects.kinds.runtime_class": "orchestra.objects.strategies.runtime_class",
+    "orchestra.objects.kinds.secret": "orchestra.objects.strategies.secret",
+    "orchestra.objects.kinds.service": "orchestra.objects.strategies.service",
+    "orchestra.objects.kinds.service_account": "orchestra.objects.strategies.service_account",
+    "orchestra.objects.kinds.service_cidr": "orchestra.objects.strategies.service_cidr",
+    "orchestra.objects.kinds.stateful_set": "orchestra.objects.strategies.stateful_set",
+    "orchestra.objects.kinds.storage_class": "orchestra.objects.strategies.storage_class",
+    "orchestra.objects.kinds.strategy": "orchestra.objects.strategies.strategy",
+    "orchestra.objects.kinds.volume_attributes_class": "orchestra.objects.strategies.volume_attributes_class",
+    "orchestra.objects.lifecycle": "orchestra.objects.generic.lifecycle",
+    "orchestra.objects.node_images": "orchestra.objects.nodes.images",
+    "orchestra.objects.reboot_conditions": "orchestra.objects.nodes.reboot_conditions",
+    "orchestra.objects.reboots": "orchestra.objects.nodes.reboots",
+    "orchestra.objects.replacements": "orchestra.objects.workloads.replacements",
+    "orchestra.objects.revisions": "orchestra.objects.workloads.revisions",
+    "orchestra.objects.rollouts": "orchestra.objects.workloads.rollouts",
+    "orchestra.objects.stateful_sets": "orchestra.objects.workloads.stateful_sets",
+    "orchestra.objects.templates": "orchestra.objects.workloads.templates",
+    "orchestra.objects.volume_copies": "orchestra.objects.volumes.copies",
+    "orchestra.objects.volume_matching": "orchestra.objects.volumes.matching",
+    "orchestra.objects.windows": "orchestra.objects.nodes.windows",
+    "orchestra.oci": "orchestra.images.oci",
+    "orchestra.pki": "orchestra.security.pki",
+    "orchestra.raft": "orchestra.store.raft",
+    "orchestra.registry": "orchestra.images.registry",
+    "orchestra.registry.issuer": "orchestra.api.rest.tokens",
+    "orchestra.registry.loading": "orchestra.aio.loading",
+    "orchestra.scheduling": "orchestra.control.scheduling",
+    "orchestra.storage": "orchestra.store.persistence",
+    "orchestra.storage.workplace": "orchestra.images.workplace",
+    "orchestra.store.contract": "orchestra.store.kv.contract",
+    "orchestra.store.election": "orchestra.store.kv.election",
+    "orchestra.store.etcd": "orchestra.store.kv.etcd",
+    "orchestra.store.etcd_access": "orchestra.store.kv.etcd_access",
+    "orchestra.store.lessor": "orchestra.store.kv.lessor",
+    "orchestra.store.local": "orchestra.store.kv.local",
+    "orchestra.store.memory": "orchestra.store.kv.memory",
+    "orchestra.store.objects.namespaces": "orchestra.store.objects.admission.namespaces",
+    "orchestra.store.objects.policies": "orchestra.store.objects.admission.policies",
+    "orchestra.store.watch_hub": "orchestra.store.kv.watch_hub",
+}
+
+
+def _follow(rows: dict[str, str], name: str) -> str | None:
+    """Applies the longest row. For a.b.c, the rows "a.b.c", "a.b" and "a" are tried in this order."""
+    old = name
+    while old and old not in rows:
+        old = old.rpartition(".")[0]
+    return rows[old] + name[len(old) :] if old else None
+
+
+def _rows_below_new_packages() -> dict[str, str]:
+    """Returns a second row for each module that has left a moved package.
+
+    `from orchestra.machine import notify` looks for `notify` below the new path of the package `machine`.
+    """
+    rows = {}
+    for old, new in MOVED.items():
+        package, _, module = old.rpartition(".")
+        if new_package := _follow(MOVED, package):
+            rows[f"{new_package}.{module}"] = new
+    return rows
+
+
+_ROWS = _rows_below_new_packages() | MOVED
+
+
+def new_path(name: str) -> str | None:
+    """Returns the path that a module has today, or None if no row of the table covers `name`."""
+    return _follow(_ROWS, name)
