@@ -154,6 +154,7 @@ MOVED = {
     "orchestra.store.objects.namespaces": "orchestra.store.objects.admission.namespaces",
     "orchestra.store.objects.policies": "orchestra.store.objects.admission.policies",
     "orchestra.store.watch_hub": "orchestra.store.kv.watch_hub",
+    "orchestra_agent.network.mending": "orchestra_agent.network.device_repair",
 }
 
 

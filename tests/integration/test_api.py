@@ -1,6 +1,6 @@
 """What is particular to the gRPC API on real sockets: limits, broken connections, health and reflection.
 
-The verbs themselves are tested in tests/contract/doors.
+The verbs themselves are tested in tests/contract/apis.
 """
 
 import asyncio

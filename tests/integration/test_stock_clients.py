@@ -10,7 +10,7 @@ from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 from tests.integration.access.secure_master import secure_master
 from tests.integration.api_master import serving
-from tests.unit.custom_doors.widgets import define, widget
+from tests.unit.custom_resources.widgets import define, widget
 
 
 async def pages_of_objects(address: str, request: api.ListRequest) -> list[int]:

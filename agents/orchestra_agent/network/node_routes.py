@@ -13,7 +13,7 @@ from orchestra.objects.pods.path_faults import Fault
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.kernel import netlink, netns, rtnetlink
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
-from orchestra_agent.network import devices, mending
+from orchestra_agent.network import device_repair, devices
 from orchestra_agent.network.host_claim import claim_host
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.peers import Paths, PeerRoutes, Ways
@@ -110,7 +110,7 @@ class NodeRoutes:
     ) -> tuple[Paths, set[str]]:
         names = layout.names
         with Rtnetlink() as kernel:
-            found = mending.mend(kernel, layout, numbers)
+            found = device_repair.mend(kernel, layout, numbers)
             paths = self._peers.sync(kernel, found, layout, nodes, ways, serves_host=self._serves_host)
         has_rootless = any(each.is_rootless for each in nodes)
         if paths.tunnelled and (has_rootless or self._had_rootless):

@@ -16,9 +16,9 @@ from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.kernel.rtnetlink import BLACKHOLE, LOCAL, OUR_PROTOCOL, Link, Neighbour, Route, Rtnetlink
 from orchestra_agent.network import devices
+from orchestra_agent.network.device_repair import Snapshot
 from orchestra_agent.network.frontends import parsed
 from orchestra_agent.network.layout import VXLAN_PORT, Layout, gateway_of, mac_of, tunnel_id
-from orchestra_agent.network.mending import Snapshot
 
 _ETHERNET_MTU: Final = 1500
 # The outer IP, UDP and VXLAN headers and the inner Ethernet header, by the IP version between nodes.

@@ -8,7 +8,7 @@ from orchestra.base.errors import Forbidden
 from tests.integration.access.secure_master import secure_master
 from tests.integration.shell import Shell
 from tests.integration.test_short_reads import orchestra
-from tests.unit.custom_doors.widgets import DEFINITION, DEPRECATED, define, text, widget
+from tests.unit.custom_resources.widgets import DEFINITION, DEPRECATED, define, text, widget
 
 WIDGETS = "widgets.example.com"
 MODULES = "print(*sys.modules, file=sys.stderr)"

@@ -15,9 +15,9 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network import devices, nftables
+from orchestra_agent.network.device_repair import Snapshot
 from orchestra_agent.network.frontends import Frontend, Rank, Target, dns_frontends
 from orchestra_agent.network.layout import Family, Layout, Names
-from orchestra_agent.network.mending import Snapshot
 from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.network.ruleset import Ruleset
 from orchestra_agent.policies import flows, installer

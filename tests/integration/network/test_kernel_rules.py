@@ -19,10 +19,10 @@ from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network import devices, firewall, iptables, nftables
 from orchestra_agent.network.covered_ports import CoveredPorts
+from orchestra_agent.network.device_repair import Snapshot
 from orchestra_agent.network.frontends import Frontend, Rank, Target, dns_frontends
 from orchestra_agent.network.kernel_services import DNS_SERVER, KernelServices, has_tables
 from orchestra_agent.network.last_answers import wait_for_answers
-from orchestra_agent.network.mending import Snapshot
 from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.ruleset import Ruleset

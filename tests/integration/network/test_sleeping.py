@@ -18,8 +18,8 @@ from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.link.outbox import Outbox
 from orchestra_agent.network import devices, nftables
+from orchestra_agent.network.device_repair import Snapshot
 from orchestra_agent.network.kernel_services import KernelServices
-from orchestra_agent.network.mending import Snapshot
 from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from orchestra.master.processes.link import Link
 from orchestra.master.processes.linked_store import REVISION_BYTES, LinkedStore, SharedRevision, StoreService
 from orchestra.store.kv.contract import Store
-from tests.contract.doors.memory_sockets import unix_sockets_in_memory
+from tests.contract.apis.memory_sockets import unix_sockets_in_memory
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import with_revision
-from tests.contract.doors.steps import EVERY_KIND, place
+from tests.contract.apis.steps import EVERY_KIND, place
 from tests.unit.store.samples import sample
 from tests.wire_format import occurring_twice
 

@@ -1,4 +1,4 @@
-"""What only the ObjectStore's own watches and its decoder show. tests/contract/doors has the rest."""
+"""What only the ObjectStore's own watches and its decoder show. tests/contract/apis has the rest."""
 
 import asyncio
 
@@ -11,7 +11,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.listing import CHUNK_KEYS
-from tests.contract.doors.steps import EVERY_KIND, place
+from tests.contract.apis.steps import EVERY_KIND, place
 from tests.unit.store.samples import node, pod, sample
 
 

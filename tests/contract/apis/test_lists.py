@@ -13,8 +13,8 @@ from orchestra.base.errors import (
 from orchestra.objects.kinds import POD, Kind
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.listing import CHUNK_KEYS
-from tests.contract.doors.door import Door
-from tests.contract.doors.steps import (
+from tests.contract.apis.door import Door
+from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,
     NOT_OVER_REST,
     names,

@@ -11,8 +11,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.memory import MemoryStore
-from tests.contract.doors.door import Door
-from tests.contract.doors.steps import (
+from tests.contract.apis.door import Door
+from tests.contract.apis.steps import (
     EVERY_KIND,
     EVERY_KIND_ON_TWO_APIS,
     annotated,

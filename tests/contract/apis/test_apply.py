@@ -13,8 +13,8 @@ from orchestra.objects.kinds import DEPLOYMENT, Kind
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.patching import LAST_APPLIED
-from tests.contract.doors.door import Door
-from tests.contract.doors.steps import (
+from tests.contract.apis.door import Door
+from tests.contract.apis.steps import (
     EVERY_KIND,
     NOT_OVER_REST,
     change_metadata,

@@ -7,7 +7,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Caller, Denied
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
-from tests.unit.custom_doors.widgets import define
+from tests.unit.custom_resources.widgets import define
 
 
 class WithoutRights(Caller):

@@ -10,7 +10,7 @@ from orchestra.base.errors import BadRequest, Conflict, Invalid, NotFound
 from orchestra.objects.manifests import load_documents
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
-from tests.unit.custom_doors.widgets import DEFINITION, define, text, widget
+from tests.unit.custom_resources.widgets import DEFINITION, define, text, widget
 
 WIDGETS = "widgets.example.com"
 

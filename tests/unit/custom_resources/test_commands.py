@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from orchestra.objects.network.gateways import INSTALL_COMMAND
-from tests.unit.custom_doors.widgets import DEFINITION, define, text, widget
+from tests.unit.custom_resources.widgets import DEFINITION, define, text, widget
 from tests.webhook_servers import configuration, hook, rule
 
 CREATED = "customresourcedefinition.apiextensions.k8s.io/widgets.example.com created"

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound
 from orchestra.pb import core, scheduling
-from tests.unit.custom_doors.widgets import DEFINITION, define, text
+from tests.unit.custom_resources.widgets import DEFINITION, define, text
 
 NAMESPACE = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {%s}}}\n"
 NEEDED = (

@@ -12,8 +12,8 @@ from orchestra.base.errors import (
 from orchestra.client.types import WatchEvent
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, Kind
 from orchestra.store.kv.memory import MemoryStore
-from tests.contract.doors.door import Door
-from tests.contract.doors.steps import (
+from tests.contract.apis.door import Door
+from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,
     annotated,
     change_metadata,
