@@ -1,8 +1,8 @@
 """Cuts bulk work into slices, so that no turn of the loop grows with the size of the cluster.
 
-All tasks of a loop share one allowance for each turn. A task calls `give_way` between two small steps, and
-waits there for a later turn once the allowance is spent. Caches have a second allowance, because all other
-work depends on them, and long answers to calls have a third.
+All tasks of a loop share one allowance for each turn. A task calls `yield_if_due` between two small steps,
+and waits there for a later turn once the allowance is spent. Caches have a second allowance, because all
+other work depends on them, and long answers to calls have a third.
 
 A write may cost the caches more than its writer. So bulk work almost stops while they are behind: otherwise
 they would fall back for as long as it lasts.
@@ -38,7 +38,7 @@ class _Allowance:
     def __init__(self, caches: "_Allowance | None" = None) -> None:
         self._caches = caches
         # The turns in a row in which it has run out.
-        self.short_turns = 0
+        self.exhausted_iterations = 0
         self.is_timed = False
         self.waiting: deque[asyncio.Future[None]] = deque()
         self.woken: list[asyncio.Future[None]] = []
@@ -53,7 +53,7 @@ class _Allowance:
             self._ends = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
             self.renew_soon()
             return True
-        if self._caches is not None and self._caches.short_turns >= BEHIND_TURNS:
+        if self._caches is not None and self._caches.exhausted_iterations >= BEHIND_TURNS:
             return False
         return time.monotonic() < self._ends if self.is_timed else self._steps <= SLICE_STEPS
 
@@ -67,12 +67,12 @@ class _Allowance:
         self._is_renewal_due = False
         self.waiting.extendleft(reversed(self.woken))
         self.woken.clear()
-        self.short_turns = self.short_turns + 1 if self.waiting else 0
+        self.exhausted_iterations = self.exhausted_iterations + 1 if self.waiting else 0
         for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
             waiter = self.waiting.popleft()
             if not waiter.done():
                 waiter.set_result(None)
-        if self.short_turns:
+        if self.exhausted_iterations:
             self.renew_soon()
 
 
@@ -93,7 +93,7 @@ def slice_by_time() -> None:
         allowance.is_timed = True
 
 
-async def give_way(*, for_cache: bool = False, for_answer: bool = False) -> None:
+async def yield_if_due(*, for_cache: bool = False, for_answer: bool = False) -> None:
     """Returns when the caller may take a small step, which is at once while this turn has room for it.
 
     Long answers to calls have an allowance of their own, so that they do not wait in line with controllers.
@@ -109,22 +109,22 @@ async def give_way(*, for_cache: bool = False, for_answer: bool = False) -> None
 
 def is_bulk_waiting() -> bool:
     """Whether the last turn had too little room for the bulk work of controllers and their like."""
-    return _of_loop()[0].short_turns > 0
+    return _of_loop()[0].exhausted_iterations > 0
 
 
 async def sliced(items: Iterable[T]) -> AsyncIterator[T]:
-    """Yields the items, and gives way before each. Pass a copy of a collection that may change meanwhile."""
+    """Yields the items, and calls `yield_if_due` before each. Pass a copy of a collection that may change."""
     for item in items:
-        await give_way()
+        await yield_if_due()
         yield item
 
 
 async def in_slices(steps: Steps[T]) -> T:
-    """Runs a computation, gives way wherever it yields, and returns its result."""
+    """Runs a computation, calls `yield_if_due` wherever it yields, and returns its result."""
     while True:
         try:
             next(steps)
         except StopIteration as end:
             result: T = end.value
             return result
-        await give_way()
+        await yield_if_due()

@@ -17,7 +17,7 @@ T = TypeVar("T")
 # Enough for Raft's heartbeats and for a few small requests.
 _PAUSE_SECONDS: Final = 0.005
 # A thread that has computed for so long gives way for as long, which is enough for a round of Raft.
-_WAY_SECONDS: Final = 0.05
+_THREAD_PAUSE_SECONDS: Final = 0.05
 
 
 class Turns:
@@ -42,7 +42,7 @@ class Account:
         """What the requests of one flow have in common."""
         return None
 
-    def stand_aside(self) -> None:
+    def release_seat(self) -> None:
         """Gives up the request's seat for good, before it waits for another server such as a webhook."""
 
     def charge(self, began: float) -> None:
@@ -52,11 +52,11 @@ class Account:
 # Flow control sets it in the task of each request that has limits.
 ACCOUNT: Final[ContextVar[Account]] = ContextVar("account", default=Account())  # noqa: B039 - it has no state
 
-# The locks of `aside`, while they are in use: one for each line, and one for each caller in it.
+# The locks of `compute_in_thread`, while they are in use: one for each line, and one for each caller in it.
 _lines: Final[WeakValueDictionary[tuple[object, ...], asyncio.Lock]] = WeakValueDictionary()
 
 
-async def aside(work: Callable[[], T], line: str) -> T:
+async def compute_in_thread(work: Callable[[], T], line: str) -> T:
     """Computes in a thread what cannot be split into steps, at the expense of the current request's flow.
 
     The work of one `line` runs one at a time, because disks need the other threads. Callers take turns, so a
@@ -70,25 +70,25 @@ async def aside(work: Callable[[], T], line: str) -> T:
     ):
         began = time.monotonic()
         try:
-            return await in_thread(_giving_way, work, threading.get_ident())
+            return await in_thread(_run_with_pauses, work, threading.get_ident())
         finally:
             account.charge(began)
             release_memory_soon()
 
 
-def _giving_way(work: Callable[[], T], loop_thread: int) -> T:
+def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
     since = time.thread_time()
 
     def pause() -> None:
         nonlocal since
-        if time.thread_time() - since > _WAY_SECONDS and threading.get_ident() != loop_thread:
-            time.sleep(_WAY_SECONDS)
+        if time.thread_time() - since > _THREAD_PAUSE_SECONDS and threading.get_ident() != loop_thread:
+            time.sleep(_THREAD_PAUSE_SECONDS)
             since = time.thread_time()
 
     PAUSE.set(pause)
     return work()
 
 
-async def aside_if(is_long: bool, work: Callable[[], T], line: str) -> T:
-    """Computes long work as `aside` does, and other work at once."""
-    return await aside(work, line) if is_long else work()
+async def compute_in_thread_if(is_long: bool, work: Callable[[], T], line: str) -> T:
+    """Computes long work as `compute_in_thread` does, and other work at once."""
+    return await compute_in_thread(work, line) if is_long else work()

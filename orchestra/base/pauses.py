@@ -20,7 +20,7 @@ _BYTES_PER_MARK: Final = 22
 PAUSE: Final[ContextVar[Callable[[], None] | None]] = ContextVar("pause", default=None)
 
 
-def give_way() -> None:
+def yield_to_loop_thread() -> None:
     """Call it after a library's call that may have been long."""
     pause = PAUSE.get()
     if pause is not None:

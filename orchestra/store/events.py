@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Literal, NamedTuple, Protocol
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
@@ -304,7 +304,7 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
-                await give_way()
+                await yield_if_due()
                 await self._write_some()
             self._idle.set()
 

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns
@@ -42,7 +42,7 @@ async def test_a_large_pattern_is_compiled_and_matched_by_the_worker(compiled_he
         pattern = patterns.compiled(source)
         return pattern.size, pattern.search("1äö"), pattern.search("1a"), list(pattern.find_all("äö 1 abc"))
 
-    size, *found = await aside(use, "schemas")
+    size, *found = await compute_in_thread(use, "schemas")
     assert size > 200_000
     assert found == [True, False, ["äö", "abc"]]
     assert compiled_here
@@ -52,8 +52,8 @@ async def test_a_large_pattern_is_compiled_and_matched_by_the_worker(compiled_he
 @pytest.mark.exhaustive
 async def test_a_pattern_that_takes_minutes_to_compile_is_refused(compiled_here):
     with pytest.raises(patterns.PatternError, match="takes too long to compile"):
-        await aside(partial(patterns.compiled, "a{0,1000}" * 245), "schemas")
-    assert await aside(lambda: patterns.compiled(r"\pL{1,150}").search("a"), "schemas")
+        await compute_in_thread(partial(patterns.compiled, "a{0,1000}" * 245), "schemas")
+    assert await compute_in_thread(lambda: patterns.compiled(r"\pL{1,150}").search("a"), "schemas")
 
 
 async def test_grpc_refuses_too_many_values_and_takes_as_many_bytes():

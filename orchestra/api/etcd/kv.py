@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from orchestra.aio.rpc.services import encoded
-from orchestra.aio.turns import aside, aside_if
+from orchestra.aio.turns import compute_in_thread, compute_in_thread_if
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
 from orchestra.api.etcd.header import Headers
@@ -44,7 +44,9 @@ class KvService:
             await self._check_past((wanted,))
         result = await self._store.range(wanted)
         if is_long(result):
-            body = await aside(partial(self._key_values.encoded_range, result, keep=False), "encoding")
+            body = await compute_in_thread(
+                partial(self._key_values.encoded_range, result, keep=False), "encoding"
+            )
         else:
             # With keys_only, the KeyValues were made for this response and will not be read again.
             body = self._key_values.encoded_range(result, keep=not request.keys_only)
@@ -97,7 +99,7 @@ class KvService:
         deleted = result.responses[0]
         assert isinstance(deleted, DeleteResult)
         self._headers.fill(response.header, deleted.revision)
-        await aside_if(is_long(deleted), partial(fill_delete, response, deleted), "encoding")
+        await compute_in_thread_if(is_long(deleted), partial(fill_delete, response, deleted), "encoding")
         return response
 
     @encoded
@@ -110,7 +112,7 @@ class KvService:
             await self._check_past((txn,))
         check_reads(txn, self._store.machine)
         result = await self._store.txn(txn)
-        body = await aside_if(is_long(result), partial(encoded_txn, result), "encoding")
+        body = await compute_in_thread_if(is_long(result), partial(encoded_txn, result), "encoding")
         return self._headers.encoded(result.revision) + body
 
     async def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:

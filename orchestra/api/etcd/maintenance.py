@@ -4,7 +4,7 @@ from hashlib import sha256
 from typing import Final, Protocol
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.errors import (
     INVALID_DOWNGRADE_TARGET,
@@ -100,7 +100,7 @@ class MaintenanceService:
     async def _hashed(self, revision: int) -> KeyspaceHash:
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_AT_ONCE
-        return await aside_if(is_long, hash_later(machine, revision), "hash")
+        return await compute_in_thread_if(is_long, hash_later(machine, revision), "hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:
         """Streams a backup, padded to whole pages, and then its SHA-256. Responses have no header, as in

@@ -17,7 +17,7 @@ from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE
 from orchestra.aio.rpc.metadata import FORWARDED_BY, HELD, LOST_MASTER, RELAY, WANTS_RELAY
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import encoded
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
 from orchestra.api.grpc.leader_watch import Changed as Changed
 from orchestra.api.grpc.leader_watch import LeaderWatch
@@ -212,7 +212,7 @@ class AgentsService:
             with self._watch:
                 async with asyncio.timeout(HELD_SECONDS if is_held else HOLD_SECONDS) as patience:
                     while True:
-                        await give_way()
+                        await yield_if_due()
                         if self._hub is not None:
                             return self._hub
                         if is_held and (leader := self._leader()) is not None and leader.name == self._name:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.form import Form
 from orchestra.api.grpc.naming import form_for
@@ -167,7 +167,7 @@ class ObjectsService:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await form.check_patch(request)
         is_long = weight(request.patch) > LONG_BYTES
-        manifest = await aside_if(is_long, partial(parse_patch, request.patch), "decoding")
+        manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
         applied, _ = await self._objects.server_apply(
             form.kind,
             form.scope(request.namespace),

@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.aio.prometheus import Metrics, add_process_metrics
 from orchestra.aio.rpc.server import RpcServer
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
@@ -97,7 +97,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
             for obj in informer.walk():
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
                 yield obj
         else:
             why = f"Set while there are more than {POD_SERIES_MAX} pods, which then have no series."

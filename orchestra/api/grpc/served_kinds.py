@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Any
 
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.api.grpc.naming import custom_named, no_such_resource
 from orchestra.base import long_json
 from orchestra.base.errors import BadRequest
@@ -30,7 +30,7 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
         raise no_such_resource(request.resource)
     served = _served(form)
     if request.with_schema and not built_in:
-        served.schema = await aside(partial(_schema_text, form), "schemas")
+        served.schema = await compute_in_thread(partial(_schema_text, form), "schemas")
     return api.KindsResponse(kinds=[served])
 
 

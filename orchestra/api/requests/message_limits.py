@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.aio.rpc.contract import Code, Context, Method
 from orchestra.aio.rpc.status import abort
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 
@@ -87,7 +87,7 @@ async def _has_more_values_aside(message: Descriptor, data: bytes, limit: int) -
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):
         return False
-    return await aside(partial(_has_more_values, message, data, limit), "counting")
+    return await compute_in_thread(partial(_has_more_values, message, data, limit), "counting")
 
 
 def _has_more_values(message: Descriptor, data: bytes, limit: int) -> bool:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, cast
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.api.requests.paging import ITEM_OVERHEAD_BYTES
 from orchestra.base.errors import BadRequest, Expired, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
@@ -116,7 +116,7 @@ async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
             break
         fitting.append(item)
         if not len(fitting) % 64:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
     return fitting
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.objects import page_within, selectors
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages
@@ -79,7 +79,7 @@ class Usage:
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
         response.continue_token = token
         for usage in (usage for report in reports if report is not None for usage in report.pods):
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             if usage.uid in running:
                 response.pods.append(usage)
                 response.pods[-1].MergeFromString(running[usage.uid])
@@ -142,7 +142,7 @@ class Usage:
 async def _decoded(kind: Kind, items: Sequence[bytes]) -> AsyncIterator[ApiObject]:
     for encoded in items:
         yield kind.message.FromString(encoded)
-        await give_way(for_answer=True)
+        await yield_if_due(for_answer=True)
 
 
 def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 from orchestra.base.pauses import weight
 
@@ -57,7 +57,7 @@ class Bodies:
 
     async def decode(self, body: bytes, decode: Callable[[], T], *, is_long: bool = False) -> T:
         """Runs a body's decoder: for a large body in a thread, and one at a time."""
-        return await aside_if(is_long or weight(body) > SMALL_BYTES, decode, "decoding")
+        return await compute_in_thread_if(is_long or weight(body) > SMALL_BYTES, decode, "decoding")
 
     def _count(self, caller: str, change: int) -> None:
         self._total += change

@@ -7,8 +7,8 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Headers, Reply, Request
-from orchestra.aio.slices import give_way
-from orchestra.aio.turns import aside
+from orchestra.aio.slices import yield_if_due
+from orchestra.aio.turns import compute_in_thread
 from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
@@ -271,12 +271,12 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             taken = []
             size = 0
         if number:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
     yield b"".join(taken)
 
 
 async def _chunks_aside(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Has a thread make the pieces and join them to chunks."""
     take = partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
-    while (chunk := await aside(take, "encoding")) is not None:
+    while (chunk := await compute_in_thread(take, "encoding")) is not None:
         yield chunk

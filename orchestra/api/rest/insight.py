@@ -10,7 +10,7 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.requests.insight import Insight
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
@@ -49,7 +49,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
                 async with aclosing(insight.Overview(request)) as updates:
                     async for update in updates:
                         is_large = len(update) > _LARGE_BYTES
-                        await send([await aside_if(is_large, partial(_line, update), "encoding")])
+                        await send([await compute_in_thread_if(is_large, partial(_line, update), "encoding")])
             except ApiError as error:
                 if not call.request.has_begun:
                     raise
@@ -123,4 +123,4 @@ def _line(update: bytes) -> bytes:
 
 async def _reply(message: Message) -> Reply:
     is_large = message.ByteSize() > _LARGE_BYTES // 4
-    return Reply(200, _HEADERS, await aside_if(is_large, lambda: _json(message), "encoding"))
+    return Reply(200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), "encoding"))

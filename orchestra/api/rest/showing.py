@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
@@ -102,7 +102,7 @@ class Showing:
     async def one(self, encoded: bytes, status: int = 200) -> Reply:
         """Returns the response with one encoded object."""
         if weight(encoded) > LONG_BYTES and (self.form.media != formats.PROTOBUF or self._resource.is_view):
-            return await aside(partial(self._one, encoded, status), "encoding")
+            return await compute_in_thread(partial(self._one, encoded, status), "encoding")
         return self._one(encoded, status)
 
     def _one(self, encoded: bytes, status: int) -> Reply:

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.slices import give_way
-from orchestra.aio.turns import aside
+from orchestra.aio.slices import yield_if_due
+from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, revision_of
 from orchestra.api.rest import formats
@@ -138,10 +138,10 @@ class _Events:
     async def _encode_aside(self, batch: ObjectBatch) -> Iterable[bytes]:
         """Does what `_of` does, and encodes the large objects in a thread."""
         if self._form.as_kind == TABLE:
-            return await aside(lambda: list(self._of(batch)), "encoding")
+            return await compute_in_thread(lambda: list(self._of(batch)), "encoding")
         for event in batch.events:
             if len(event.value) > LONG_ITEM_BYTES and self._key not in event.forms:
-                await aside(partial(self._shared, event), "encoding")
+                await compute_in_thread(partial(self._shared, event), "encoding")
         return self._of(batch)
 
     def _shared(self, event: ObjectEvent) -> bytes:
@@ -198,7 +198,7 @@ class _Events:
 async def _write(request: Request, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
         await request.write(chunk, SILENCE_SECONDS)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.api.requests.objects import shown_after_delete
 from orchestra.api.rest.bodies import SMALL_BYTES
 from orchestra.api.rest.calls import Call
@@ -168,7 +168,7 @@ class Writing:
             **selection(call),
         )
         for first in range(0, len(items), _SHOWN_AT_ONCE):
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             part = slice(first, first + _SHOWN_AT_ONCE)
             shown: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if showing.version:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from orchestra.aio.batches import in_batches
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
@@ -250,7 +250,7 @@ class AgentHub:
         """Gives an agent its node's name when its turn has come. Returns its session, or a refusal."""
         clock = NodeClock()
         register = first.register
-        await give_way()
+        await yield_if_due()
         clock.translate_received(first, received_ns)
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal(register, is_restricted=has_certificate):
@@ -260,7 +260,7 @@ class AgentHub:
         self._vouching.returning(register.name, register.instance, self._objects.clock.monotonic_ns())
         seat = await self._line.enter()
         try:
-            await give_way()
+            await yield_if_due()
             if self._stopping:
                 raise _stopping()
             if refused := await self._sessions.claim(register):
@@ -307,7 +307,7 @@ class AgentHub:
         """
         node = session.node
         await self._nodes.wait_revision(self._objects.store.revision)
-        await give_way()
+        await yield_if_due()
         ignored = drop_restricted_labels(register) if has_certificate else {}
         is_known = is_written(self._nodes.get("", node), register)
         if not is_known and (refused := await write_node(self._objects, register)):
@@ -321,7 +321,7 @@ class AgentHub:
             session.tasks.start("ranges", lambda: self._ranges.assign_later(register, waits))
         # The agent stops pods that the snapshot lacks, so it must not be older than what the agent knows.
         await self._feed.wait_current(self._objects.store.revision)
-        await give_way()
+        await yield_if_due()
         if register.pods:
             session.pod_reports.take(register.pods)
         self.image_peers.take(node, register.images)

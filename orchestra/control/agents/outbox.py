@@ -7,7 +7,7 @@ from itertools import count, repeat
 from typing import Final
 
 from orchestra.aio.rpc.server import end_call
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.varint import varint
@@ -205,7 +205,7 @@ class Outbox:
             messages = len(self._messages)
             for message in await self._take_orders():
                 if len(message) >= PACKED_ORDERS_BYTES and self._rounds.is_large:
-                    await give_way()
+                    await yield_if_due()
                 with self._stall_timer():
                     yield message
             for _ in range(messages):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import (
     ApiError,
     Conflict,
@@ -173,7 +173,7 @@ class PodReportWriter:
         await self._writes.acquire()
         self._turns.add(asyncio.current_task())
         try:
-            await give_way()
+            await yield_if_due()
             await self._write(report)
         except ApiError as error:
             if error.is_from_review or isinstance(error, _RETRIED):

@@ -11,8 +11,8 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.slices import give_way
-from orchestra.aio.turns import aside_if
+from orchestra.aio.slices import yield_if_due
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions
@@ -254,13 +254,15 @@ class PolicyFeed:
             compiled = None
             if (policy := self._policies.get(*key)) is not None:
                 is_large = policy.spec.ByteSize() > _SMALL_BYTES
-                compiled = await aside_if(is_large, partial(compile_one, policy), "network-policies")
+                compiled = await compute_in_thread_if(
+                    is_large, partial(compile_one, policy), "network-policies"
+                )
             await self._do(needs.set_policy(key, compiled))
 
     async def _do(self, steps: Iterable[None] = ()) -> None:
         """Takes steps, and lets other tasks run whenever a slice of time is used up."""
         for _ in chain(steps, [None]):
-            await give_way()
+            await yield_if_due()
 
     def _send(self, nodes: Collection[str], order: "Order") -> None:
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:

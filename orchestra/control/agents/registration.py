@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, ApiObject
@@ -235,7 +235,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
 
     async def update(change: Callable[[ApiObject, agent.Register], bool], subresource: str = "") -> None:
         try:
-            await give_way()
+            await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:
             if not error.is_from_review:
@@ -248,7 +248,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
                 await update(update_node)
             except NotFound:
                 try:
-                    await give_way()
+                    await yield_if_due()
                     if is_written(await objects.create(node_of(register)), register):
                         return ""
                 except AlreadyExists:

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
 from orchestra.control.controllers.plans.endpoints import SERVICE_NAME_LABEL
@@ -61,7 +61,7 @@ class Chunk:
     async def packed(self) -> list[bytes]:
         """Returns the Packs as entries of Orders.orders. All callers take turns at encoding them."""
         for _ in self._steps:
-            await give_way()
+            await yield_if_due()
         if not self._is_packed:
             raise RuntimeError("an earlier attempt to encode these orders has failed")
         return self._packs

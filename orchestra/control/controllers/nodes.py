@@ -5,7 +5,7 @@ It acts as soon as the connection of an agent closes. It writes a Node only when
 
 from functools import partial
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
@@ -124,7 +124,7 @@ class NodesReconciler:
             for name in health.lost_names():
                 if name not in self.cut_off:
                     self._plan(name)
-                    await give_way()
+                    await yield_if_due()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
         """Brings the disruption up to date, and plans a node by it. Returns None if there is no such node."""

@@ -4,7 +4,7 @@ import copy
 from functools import partial
 
 from orchestra.aio.loading import load
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.writes import OwnWrites
@@ -39,7 +39,7 @@ class PolicyStatusReconciler:
         forms = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
-        checked = await aside(partial(checking.type_check, policy.spec, *forms), "type-checking")
+        checked = await compute_in_thread(partial(checking.type_check, policy.spec, *forms), "type-checking")
         status.typeChecking.CopyFrom(checked)
         await self._writes.write_status(key, policy, status)
         return DONE

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping
 
-from orchestra.aio.slices import give_way, in_slices
+from orchestra.aio.slices import in_slices, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.steps import batches
 from orchestra.control.controllers.contract import (
@@ -121,7 +121,7 @@ class ReplicasReconciler:
         for sibling in self._owners.by_index(BY_CONTROLLER, controller.uid):
             for number, pods in enumerate(batches(await self._pods_of(sibling), replicas.PODS_A_STEP)):
                 if number:
-                    await give_way()
+                    await yield_if_due()
                 related.update(replicas.count_by_node([pod for pod in pods if is_active(pod)]))
         return related
 

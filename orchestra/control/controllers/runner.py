@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.aio.slices import give_way, sliced
+from orchestra.aio.slices import sliced, yield_if_due
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -100,7 +100,7 @@ class Controller(Generic[K]):
         key = await self.queue.get()
         cooldown_ns = 0
         try:
-            await give_way()
+            await yield_if_due()
             cooldown_ns = await self._reconcile(key)
         finally:
             if cooldown_ns:

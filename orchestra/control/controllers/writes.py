@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
 from typing import Generic, TypeVar
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
 from orchestra.control.controllers.plans.job_pods import is_over, is_tracked
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
@@ -176,7 +176,7 @@ async def all_of(writes: Iterable[Callable[[], Awaitable[T]]], limit: int = CONC
     done: list[T] = []
     for start in range(0, len(waiting), limit):
         if start:
-            await give_way()
+            await yield_if_due()
         results = await asyncio.gather(
             *(write() for write in waiting[start : start + limit]), return_exceptions=True
         )

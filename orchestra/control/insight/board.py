@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import load
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
@@ -238,7 +238,7 @@ class Board:
         """Renews the findings about machines, if those have changed."""
         if self._examined != (version := self.census.machines_version):
             nodes, volumes = (self._hub.informers.of(kind).list() for kind in _MACHINES)
-            self.machines = await aside_if(
+            self.machines = await compute_in_thread_if(
                 self._has_many_machines, lambda: _examined(nodes, volumes), "insight"
             )
             self._examined = version

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
@@ -51,7 +51,7 @@ class Binder:
     async def bind(self, pod: core.Pod, node: str) -> None:
         """Binds a pod to the node on which it is assumed."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
-        await give_way()
+        await yield_if_due()
         try:
             await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
         except (NotFound, Conflict) as error:
@@ -83,7 +83,7 @@ class Binder:
     ) -> None:
         """Makes the writes for a pod that cannot be bound yet."""
         try:
-            await give_way()
+            await yield_if_due()
             if preemption is not None:
                 await self._preempt(pod, preemption, needs.obstacle)
             elif node is None:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
@@ -54,7 +54,7 @@ EFFORT = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
 # The scheduler is one task, and would starve in line with the hundreds that create pods for it.
-_give_way = partial(give_way, for_cache=True)
+_give_way = partial(yield_if_due, for_cache=True)
 
 
 class Scheduler:

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.pauses import PAUSE, give_way
+from orchestra.base.pauses import PAUSE, yield_to_loop_thread
 from orchestra.objects.cel.values import shown, utf8
 from orchestra.objects.haste import PatternWorker
 
@@ -207,7 +207,7 @@ def _compile_in_worker(pattern: str, memory: int) -> Pattern | str:
 
 def _compile(pattern: str, memory: int) -> Pattern | str:
     found = compile_with_re2(utf8(pattern), memory)
-    give_way()
+    yield_to_loop_thread()
     return found if isinstance(found, str) else Pattern(found)
 
 

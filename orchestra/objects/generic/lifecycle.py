@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound
-from orchestra.base.pauses import give_way
+from orchestra.base.pauses import yield_to_loop_thread
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
@@ -87,7 +87,7 @@ def prepare_create(obj: ApiObject, *, now_ns: int, uid: str, name_suffix: str) -
     """
     kind = kind_of(obj)
     created = copy_of(obj)
-    give_way()
+    yield_to_loop_thread()
     metadata = created.metadata
     if kind.namespaced:
         metadata.namespace = metadata.namespace or NAMESPACE_DEFAULT
@@ -158,7 +158,7 @@ def _conflict(kind: Kind, name: str, why: str) -> Conflict:
 
 def _status_replaced(kind: Kind, new: ApiObject, old: ApiObject) -> ApiObject:
     updated = copy_of(old)
-    give_way()
+    yield_to_loop_thread()
     if same(new.status, old.status):
         return updated
     updated.status.CopyFrom(new.status)
@@ -179,7 +179,7 @@ def _part_replaced(kind: Kind, new: ApiObject, old: ApiObject, subresource: str)
 def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -> ApiObject:
     updated = copy_of(new)
     # Each copy or comparison of a large definition keeps the interpreter's lock for tens of milliseconds.
-    give_way()
+    yield_to_loop_thread()
     metadata = updated.metadata
     if kind.namespaced and not metadata.namespace:
         metadata.namespace = old.metadata.namespace
@@ -190,7 +190,7 @@ def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -
     if kind.has_status:
         copy_field("status", updated, old)
     keep_form(updated, old)
-    give_way()
+    yield_to_loop_thread()
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
@@ -200,12 +200,12 @@ def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -
     if has_spec(kind) and updated.spec != old.spec and same(updated.spec, with_defaults(old).spec):
         # A default that is newer than the object is no change.
         updated.spec.CopyFrom(old.spec)
-    give_way()
+    yield_to_loop_thread()
     if _has_generation(kind) and (
         _content_differs(kind, updated, old) or strategy.is_new_generation(updated, old)
     ):
         metadata.generation = old.metadata.generation + 1
-    give_way()
+    yield_to_loop_thread()
     return updated
 
 

@@ -35,7 +35,7 @@ class _Request(Ticket, Account):
     def caller(self) -> object:
         return id(self.flow)
 
-    def stand_aside(self) -> None:
+    def release_seat(self) -> None:
         self._control.unseat(self)
 
     def charge(self, began: float) -> None:

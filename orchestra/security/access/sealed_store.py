@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final, Self
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import REGISTRY, Kind
 from orchestra.pb import trust_v1_pb2 as pb
@@ -93,7 +93,7 @@ class SealedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
             if _has_sealed(result.kvs[first : first + _STEP_KEYS]):
                 return await self._opened_all(result)
         return result

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
@@ -271,7 +271,7 @@ class Informer(ObjectCache):
         is_first = not gone
         async for batch in watch:
             for event in batch.events:
-                await give_way(for_cache=True)
+                await yield_if_due(for_cache=True)
                 if (obj := self._read(event)) is None:
                     gone.pop(self._key(name_only(self.kind, event.key)), None)
                 elif is_first:
@@ -282,7 +282,7 @@ class Informer(ObjectCache):
                         changed.append(event)
             if batch.initial_end:
                 for key in gone:
-                    await give_way(for_cache=True)
+                    await yield_if_due(for_cache=True)
                     self._change(key, None, None)
                 self._lists += 1
                 self.listed_revision = batch.revision
@@ -298,7 +298,7 @@ class Informer(ObjectCache):
         for event in batch.events:
             if event.revision != revision:
                 revision = event.revision
-                await give_way(for_cache=True)
+                await yield_if_due(for_cache=True)
             if (obj := self._read(event)) is not None:
                 self._change(self._key(obj), None if event.type == "DELETED" else obj, event)
         self._is_applying = False

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Protocol, Self
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
 from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
@@ -96,7 +96,7 @@ class HistoryWatch:
         if self._behind:
             # Catching up on a long history must not starve other tasks.
             await asyncio.sleep(0)
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
         while True:
             batch = self.take()
             if batch is not None:

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from orchestra.aio.slices import give_way
-from orchestra.aio.turns import aside
+from orchestra.aio.slices import yield_if_due
+from orchestra.aio.turns import compute_in_thread
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooLarge, invalid, too_many_values
 from orchestra.base.pauses import LONG_BYTES
@@ -137,7 +137,7 @@ class Chain:
             review = None
         for plugin in plugins.mutating:
             if is_large:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
@@ -167,16 +167,16 @@ class Chain:
             else:
                 quickly(_validate, request)
         except NeedsTime:
-            await aside(partial(_validate, request), "schemas")
+            await compute_in_thread(partial(_validate, request), "schemas")
         for plugin in plugins.admitting:
             if is_large:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
             await plugin.admit(request)
         if review is not None:
             await review.validate()
             request.is_reviewed = True
         if is_large:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
         if (error := request.storage_error()) is not None:
             if not await self._store.holds(request.assumed):
                 raise Outdated

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.memory import release_memory_soon
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,
@@ -165,7 +165,7 @@ class DefinedKinds:
         before = self._known.get(kv.key, Known(0))
         try:
             read = partial(_read, kv, before.definition)
-            known = await aside_if(len(kv.value) > _LARGE_BYTES, read, "definitions")
+            known = await compute_in_thread_if(len(kv.value) > _LARGE_BYTES, read, "definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)
             known = before._replace(revision=kv.mod_revision)

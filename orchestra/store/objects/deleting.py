@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import meta
@@ -39,7 +39,7 @@ async def delete_matching(
     """
 
     async def delete_one(obj: ApiObject) -> None:
-        await give_way()
+        await yield_if_due()
         await delete(obj.metadata.namespace, obj.metadata.name)
 
     count = 0

@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
@@ -163,7 +163,7 @@ class Sieve:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):
                 break

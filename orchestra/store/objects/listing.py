@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import POD, ApiObject, Kind
@@ -251,7 +251,7 @@ class Lister:
         objects: list[ApiObject] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
 

@@ -6,7 +6,7 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
 from orchestra.base.records import dataclass
 from orchestra.objects.generic import lifecycle, strict
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 async def run(is_long: bool, step: Callable[[], T]) -> T:
     """Runs a pure step, in a thread if it is long."""
-    return await aside_if(is_long, step, "objects")
+    return await compute_in_thread_if(is_long, step, "objects")
 
 
 class Write(Request):

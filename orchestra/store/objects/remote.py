@@ -173,7 +173,7 @@ class Remote:
     ) -> Answer:
         """Transport.send, with errors that name the request."""
         # The other server may hang, or call the API itself.
-        ACCOUNT.get().stand_aside()
+        ACCOUNT.get().release_seat()
         try:
             return await self._attached().send(
                 server, method, target, headers, body, seconds=seconds, limit=limit

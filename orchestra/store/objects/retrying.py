@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.model import KeyValue
@@ -128,10 +128,10 @@ class Retrier:
     async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
         is_large = len(kv.value) > _LARGE_BYTES
         if is_large:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
         old = self._decoder.decode(kind, kv)
         if is_large:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
         request = await attempt(old)
         return Written(old) if request is None else await self._chain.write(request, kv)
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.store.mvcc.machine import Machine
@@ -325,7 +325,7 @@ class Driver:
         self._reads.applied(ready.install.index)
         self._events.installed(ready.install)
         for _ in old.dismantle():
-            await give_way()
+            await yield_if_due()
         return ready
 
     async def _apply(self, ready: Ready) -> None:

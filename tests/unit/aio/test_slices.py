@@ -1,6 +1,6 @@
 import asyncio
 
-from orchestra.aio.slices import BEHIND_TURNS, SLICE_STEPS, give_way, sliced
+from orchestra.aio.slices import BEHIND_TURNS, SLICE_STEPS, sliced, yield_if_due
 
 
 async def steps_by_turn(work):
@@ -43,7 +43,7 @@ async def test_a_long_task_does_not_starve_another():
 
 
 async def test_cancelled_tasks_hold_up_no_other():
-    tasks = [asyncio.ensure_future(give_way()) for _ in range(5 * SLICE_STEPS)]
+    tasks = [asyncio.ensure_future(yield_if_due()) for _ in range(5 * SLICE_STEPS)]
     await asyncio.sleep(0)
     for task in tasks[:-1]:
         task.cancel()
@@ -66,7 +66,7 @@ async def test_a_cache_keeps_up_with_writers_whose_steps_cost_it_more():
         while await has_work.wait():
             has_work.clear()
             while unseen:
-                await give_way(for_cache=True)
+                await yield_if_due(for_cache=True)
                 unseen -= 1
 
     following = asyncio.ensure_future(follow())
@@ -78,7 +78,7 @@ async def test_a_cache_keeps_up_with_writers_whose_steps_cost_it_more():
 async def test_bulk_work_goes_on_beside_a_cache_that_is_behind_and_is_as_before_afterwards():
     async def fill(step):
         for _ in range(2 * BEHIND_TURNS * SLICE_STEPS):
-            await give_way(for_cache=True)
+            await yield_if_due(for_cache=True)
             step("cache")
 
     turns = await steps_by_turn(lambda step: [fill(step), count(step, "bulk", 100 * SLICE_STEPS)])

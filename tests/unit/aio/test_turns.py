@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from orchestra.aio.turns import ACCOUNT, Account, aside
+from orchestra.aio.turns import ACCOUNT, Account, compute_in_thread
 
 
 class Named(Account):
@@ -20,7 +20,7 @@ async def test_a_backlog_delays_another_caller_by_one_piece_of_work():
 
     async def ask(name):
         ACCOUNT.set(Named(name))
-        await aside(partial(done.append, name), "line")
+        await compute_in_thread(partial(done.append, name), "line")
 
     await asyncio.gather(*map(ask, "aaaabb"))
     assert "".join(done) == "ababaa"

@@ -27,7 +27,7 @@ async def pass_on(call: Call, pools: Pools, service: ApiObject, *, is_stream: bo
     request = call.request
     sending = await _sending(call)
     # The server may hang, or call the API itself.
-    ACCOUNT.get().stand_aside()
+    ACCOUNT.get().release_seat()
     try:
         async with pools.exchange(
             aggregated_server(service), sending, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True

@@ -13,7 +13,7 @@ from orchestra import __version__
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import Reply, json_reply
 from orchestra.aio.slices import in_slices
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.api.rest import formats
 from orchestra.api.rest.aggregation.documents import Documents, first_fetch
 from orchestra.api.rest.calls import Call, Route
@@ -233,7 +233,7 @@ async def _packed(pieces: Iterable[bytes], *, is_long: bool = False) -> _Packed:
     """Compresses a document. is_long: one piece, such as a large default, may be a long step."""
     steps = _packing(pieces)
     if is_long:
-        return await aside(partial(finish, steps), "openapi")
+        return await compute_in_thread(partial(finish, steps), "openapi")
     return await in_slices(steps)
 
 

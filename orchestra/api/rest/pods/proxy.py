@@ -73,7 +73,7 @@ class Proxy:
         # A request for a port that does not exist wakes nothing.
         _places(call, target, service, slices)
         # The pods that wake may call the API themselves.
-        ACCOUNT.get().stand_aside()
+        ACCOUNT.get().release_seat()
         async with AsyncExitStack() as stack:
             try:
                 async with asyncio.timeout(HOLD_SECONDS):

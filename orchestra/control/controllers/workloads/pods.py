@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from dataclasses import field
 from functools import partial
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import ApiError
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of
@@ -83,7 +83,7 @@ class PodControl:
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 
         async def create(pod: core.Pod) -> core.Pod:
-            await give_way()
+            await yield_if_due()
             created = await series[id(pod)].create()
             self._writes.expect(key, created)
             return created

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.contract import Key, key_of
@@ -146,7 +146,7 @@ class _Planning:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
-            await aside(partial(compile_ahead, obj), "ingress")
+            await compute_in_thread(partial(compile_ahead, obj), "ingress")
 
     def _given(self, ref: Ref) -> Given | None:
         if (cache := self._caches.get(ref.kind)) is None:

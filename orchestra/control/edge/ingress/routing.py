@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of
@@ -176,7 +176,7 @@ class RoutingReconciler:
         is_long = size_of(ingress) > _SMALL or any(
             each.endswith(_PATTERNS) for each in ingress.metadata.annotations
         )
-        return await aside_if(
+        return await compute_in_thread_if(
             is_long, partial(translate, ingress, Facts(services, certificates, secured)), "ingress"
         )
 

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
@@ -107,7 +107,7 @@ class Changes(Plugin):
             self._is_filled.clear()
             noted, uncounted, self._noted, self._uncounted = self._noted, self._uncounted, [], 0
             for change in noted:
-                await give_way()
+                await yield_if_due()
                 unsent.append(self._mark_of(change))
             if uncounted:
                 unsent[

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import ExitStack
 from typing import Final
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -137,7 +137,7 @@ class Marker:
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:
-                    await give_way()
+                    await yield_if_due()
                     if change.type == "DELETED":
                         continue
                     try:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Final
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.steps import batches
 from orchestra.control.insight.history.series import Shelf
 from orchestra.control.insight.history.timeline import Timeline
@@ -82,7 +82,7 @@ class History:
         part = pb.HistoryPart()
         size = 0
         for subject in self.shelf.subjects(with_pods=True):
-            await give_way()
+            await yield_if_due()
             series = self.shelf.get(subject)
             if series is not None and series.newest >= since:
                 kind, namespace, name = subject

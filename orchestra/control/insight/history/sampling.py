@@ -5,7 +5,7 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.steps import batches
 from orchestra.base.units import NS_PER_SECOND
@@ -57,7 +57,7 @@ class Sampler:
             await asyncio.gather(*map(self._sample_node, nodes))
         now = self._now()
         for subject, total in self._sums.items():
-            await give_way()
+            await yield_if_due()
             self._history.shelf.add(subject, pack(total._replace(time=now)))
         self._sums = {}
         self._history.end_round(now)
@@ -76,7 +76,7 @@ class Sampler:
         if (beat := self._hub.usage(node)) is not None:
             own = Sample(now, beat.cpu_millis / 1000, beat.memory_bytes)
         for reading in readings:
-            await give_way()
+            await yield_if_due()
             sample = _sample_of(reading, now)
             if not reading.name:
                 own = own.plus(sample)

@@ -10,7 +10,7 @@ from dataclasses import field, replace
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.facts import GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, Json
@@ -98,7 +98,7 @@ class EntryChecks:
         for cache in (self._informers.of(kinds.INGRESS), *custom):
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
 
@@ -202,7 +202,7 @@ class EntryChecks:
         statuses = {each["name"]: each for each in status.get("listeners", ())}
         listeners = []
         for given in spec["listeners"]:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             listeners.append(self._listener(obj, given, statuses.get(given["name"], {}), is_ours=is_ours))
         of_listeners = [each for listener in listeners for each in listener.observations]
         # A Gateway that is not programmed because of one listener may still serve the others.
@@ -269,7 +269,7 @@ class EntryChecks:
         if not spec.get("parentRefs"):
             entry.observations.append(Observation(pb.BAD, "It has no parentRefs, so no Gateway serves it."))
         for parent in spec.get("parentRefs", ()):
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) != (GROUP, GATEWAY):
                 continue
             key = _parent_key(parent, name.namespace)

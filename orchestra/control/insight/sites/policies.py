@@ -3,8 +3,8 @@
 from functools import cached_property, partial
 from typing import Final
 
-from orchestra.aio.slices import give_way
-from orchestra.aio.turns import aside_if
+from orchestra.aio.slices import yield_if_due
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.control.insight.board import Sources
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import Observation
@@ -46,11 +46,11 @@ class ProxyPolicies:
         isolating = []
         # Policies only add up, so they can be evaluated one at a time.
         for name in names:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
             judge = partial(World([policy], (), () if system is None else [system]).verdict, connection)
-            verdict = await aside_if(policy.ByteSize() > _SMALL_POLICY_BYTES, judge, "insight")
+            verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, judge, "insight")
             if verdict.ingress.reason is Reason.ALLOWED:
                 return None
             if verdict.ingress.reason is Reason.DENIED:
@@ -65,7 +65,7 @@ class ProxyPolicies:
         if namespace not in self._selections:
             selections = self._selections[namespace] = PolicySelections()
             for name in self._policies.names(namespace):
-                await give_way(for_answer=True)
+                await yield_if_due(for_answer=True)
                 selections.policy_changed(None, self._policies.get(namespace, name))
         return self._selections[namespace]
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import states
 from orchestra.control.insight.history.marking import mark_of
@@ -101,7 +101,7 @@ class Chain:
     async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
         judged = []
         for pod in pods:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             judged.append((pod, states.of_pod(pod, self._now_ns)))
         return judged
 

@@ -5,7 +5,7 @@ from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, ClassVar, Final
 
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
 from orchestra.control.insight.rights import Rights, listing
 from orchestra.control.scheduling.advice.words import as_sentence
@@ -74,7 +74,9 @@ async def advise(objects: ObjectStore, usage: Any, rights: Rights, pod: core.Pod
     """
     reading = Reading(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
     try:
-        (result,) = await ask(reading, [pod], {}, may_write=False, compute=partial(aside, line="insight"))
+        (result,) = await ask(
+            reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, line="insight")
+        )
     except TooLarge:
         return None
     if result.hidden or not result.answer.is_stuck:

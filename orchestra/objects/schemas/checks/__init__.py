@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from orchestra.base.pauses import give_way
+from orchestra.base.pauses import yield_to_loop_thread
 from orchestra.objects.schemas.checks.costs import check_rules
 from orchestra.objects.schemas.checks.defaults import check_defaults
 from orchestra.objects.schemas.checks.structure import check_structure, is_installed
@@ -67,7 +67,7 @@ def _values(found: Findings, root: Node, path: str, effort: Effort) -> None:
 def _essence(version: Version) -> tuple[object, ...]:
     """All of a version that its check depends on."""
     # Encoding a large schema keeps the interpreter's lock, and an update encodes several in a row.
-    give_way()
+    yield_to_loop_thread()
     selectable = (field.jsonPath for field in version.selectableFields)
     return digest(version.schema.openAPIV3Schema), version.subresources.HasField("status"), *selectable
 

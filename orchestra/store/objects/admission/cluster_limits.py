@@ -8,7 +8,7 @@ updated and deleted. Writes that arrive at the same moment may together exceed a
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import give_way
+from orchestra.aio.slices import yield_if_due
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -94,7 +94,7 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_all_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            await give_way(for_answer=True)
+            await yield_if_due(for_answer=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
             except UnreadableObject:

@@ -5,7 +5,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import ClassVar, Final, TypeVar
 
-from orchestra.aio.turns import aside_if
+from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.pauses import LONG_BYTES, weight
 from orchestra.base.records import dataclass
@@ -34,7 +34,9 @@ async def run_for(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
     A step on a definition or a custom object can take seconds. Built-in kinds have a queue of their own, so
     that the status of a large pod does not wait for such a step.
     """
-    return await aside_if(is_long, step, "objects" if has_many_values(kind) else "built-in objects")
+    return await compute_in_thread_if(
+        is_long, step, "objects" if has_many_values(kind) else "built-in objects"
+    )
 
 
 class Operation(StrEnum):

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.objects.cel import QUICK_COST, AccessCheck, Authorizer, Budget, Decision
 from orchestra.objects.expressions.compiling import (
     Compiled,
@@ -50,7 +50,7 @@ def _programs(configured: Configured) -> dict[Source, Compiled]:
 
 async def programs_of(source: Source) -> Compiled:
     """Compiles a stored policy or webhook, unless this master has done so."""
-    return await aside(partial(compiled, source), "compiling")
+    return await compute_in_thread(partial(compiled, source), "compiling")
 
 
 class Expressions:
@@ -74,7 +74,7 @@ class Expressions:
             try:
                 if is_cheap:
                     return what(Evaluation(programs, values, self._trial))
-                return await aside(partial(what, Evaluation(programs, values)), "evaluating")
+                return await compute_in_thread(partial(what, Evaluation(programs, values)), "evaluating")
             except TooCostly:
                 is_cheap = False
             except _Unanswered as unanswered:

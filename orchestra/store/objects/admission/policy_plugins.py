@@ -4,7 +4,7 @@ from contextlib import suppress
 from functools import partial
 
 from orchestra.aio.loading import load
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import compute_in_thread
 from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_ADMISSION_POLICY,
@@ -48,4 +48,4 @@ class CompiledExpressions(Plugin):
             compiling = await load("orchestra.objects.expressions.compiling")
             # The validation reports that.
             with suppress(compiling.TooMuch):
-                await aside(partial(compiling.compile_all, obj), "compiling")
+                await compute_in_thread(partial(compiling.compile_all, obj), "compiling")

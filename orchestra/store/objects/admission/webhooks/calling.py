@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import field
 from typing import Final, NamedTuple
 
-from orchestra.aio.turns import ACCOUNT, Turns, aside_if
+from orchestra.aio.turns import ACCOUNT, Turns, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.base.pauses import LONG_BYTES
@@ -116,7 +116,7 @@ class Calls:
         ends = _now() + seconds
         uid = uuid4_of(self._rng.getrandbits(128))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
-        ACCOUNT.get().stand_aside()
+        ACCOUNT.get().release_seat()
         try:
             async with asyncio.timeout(seconds):
                 await record.turns.acquire()
@@ -139,7 +139,7 @@ class Calls:
                     return verdict, []
                 return verdict, reviews.operations_of(verdict.patch, max(values_max(form), _PATCH_VALUES))
 
-            return await aside_if(len(answer) > LONG_BYTES, read, "decoding")
+            return await compute_in_thread_if(len(answer) > LONG_BYTES, read, "decoding")
         finally:
             record.turns.release()
 
