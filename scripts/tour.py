@@ -11,7 +11,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.watches import follow
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, ApiObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 
 NODE_PORT = 30080
@@ -54,14 +54,14 @@ class Tour:
         expect("Traceback" not in output, f"orchestra {' '.join(words)} printed a traceback: {output}")
         return output
 
-    async def pods(self, labels: str) -> list[ApiObject]:
+    async def pods(self, labels: str) -> list[UntypedObject]:
         """Pods that are not being deleted."""
         found = await self.client.list(POD, "default", labels=labels)
         return [pod for pod in found.items if not pod.metadata.HasField("deletionTimestamp")]
 
-    async def ready_pods(self, labels: str, count: int) -> list[ApiObject]:
+    async def ready_pods(self, labels: str, count: int) -> list[UntypedObject]:
         """Waits until there are exactly `count` pods and all are ready."""
-        found: list[ApiObject] = []
+        found: list[UntypedObject] = []
         key, _, value = labels.partition("=")
 
         def enough(pods: object) -> bool:
@@ -80,7 +80,7 @@ class Tour:
             raise Failed(f"not {count} ready pods with {labels} in {WAIT_SECONDS:g} s: {states}") from None
         return found
 
-    async def deployment(self, name: str = "web") -> ApiObject:
+    async def deployment(self, name: str = "web") -> UntypedObject:
         """The present state of a Deployment."""
         return await self.client.get(DEPLOYMENT, "default", name)
 
@@ -92,7 +92,7 @@ class Tour:
     async def availability(self, name: str) -> AsyncIterator[list[int]]:
         """Collects the number of ready pods of an app after each change, while the block runs."""
         seen: list[int] = []
-        pods: dict[str, ApiObject] = {}
+        pods: dict[str, UntypedObject] = {}
         first = asyncio.Event()
 
         async def watch() -> None:

@@ -9,7 +9,7 @@ from orchestra.client.custom import KindCalls
 from orchestra.client.custom_forms import manifest_of
 from orchestra.client.requests import naming, received, sent
 from orchestra.client.types import Outcome, kind_of_argument
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.served import ParsedObject, is_custom
 from orchestra.pb import api_v1_pb2 as api
 
@@ -30,12 +30,12 @@ class WriteCalls(KindCalls):
 
     async def create(
         self,
-        obj: ApiObject,
+        obj: UntypedObject,
         *,
         dry_run: bool = False,
-        planned: Sequence[ApiObject] = (),
+        planned: Sequence[UntypedObject] = (),
         timeout: float | None = None,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Creates an object and returns it with its defaults.
 
         planned: for a dry run, Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
@@ -54,8 +54,13 @@ class WriteCalls(KindCalls):
         return self._note(received(answer, obj), dry_run)
 
     async def update(
-        self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False, timeout: float | None = None
-    ) -> ApiObject:
+        self,
+        obj: UntypedObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        timeout: float | None = None,
+    ) -> UntypedObject:
         """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
 
         If metadata.resourceVersion is set, it has to be the newest. A custom object must have one.
@@ -74,12 +79,12 @@ class WriteCalls(KindCalls):
 
     async def apply(
         self,
-        obj: ApiObject,
+        obj: UntypedObject,
         *,
         dry_run: bool = False,
-        planned: Sequence[ApiObject] = (),
+        planned: Sequence[UntypedObject] = (),
         timeout: float | None = None,
-    ) -> tuple[ApiObject, Outcome]:
+    ) -> tuple[UntypedObject, Outcome]:
         """Creates an object, or merges it into the existing one, as `kubectl apply` does.
 
         planned: as for `create`. Raises: Invalid.
@@ -98,7 +103,7 @@ class WriteCalls(KindCalls):
             raise InternalError("the response to an apply has no outcome")
         return self._note(received(answer.object, obj), dry_run), outcome
 
-    async def _sent(self, obj: ApiObject) -> api.Object:
+    async def _sent(self, obj: UntypedObject) -> api.Object:
         envelope = sent(obj)
         if envelope.HasField("custom"):
             await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
@@ -106,15 +111,15 @@ class WriteCalls(KindCalls):
 
     async def server_apply(
         self,
-        manifest: Mapping[str, Any] | ApiObject,
+        manifest: Mapping[str, Any] | UntypedObject,
         *,
         force: bool = False,
         subresource: str = "",
         field_manager: str = "",
         dry_run: bool = False,
-        planned: Sequence[ApiObject] = (),
+        planned: Sequence[UntypedObject] = (),
         timeout: float | None = None,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Creates or changes an object, as `kubectl apply --server-side` does.
 
         manifest: the fields that the manager wants to own, as a message or in the JSON form. Those that it

@@ -11,7 +11,7 @@ from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
 from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.base.errors import Unavailable
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
-from orchestra.objects.kinds import BY_NUMBER, ApiObject, Kind
+from orchestra.objects.kinds import BY_NUMBER, Kind, UntypedObject
 from orchestra.pb import api_v1_reads_pb2 as api
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ _Response = TypeVar("_Response", bound=Message)
 class Page(NamedTuple):
     """What the verbs use of an ObjectList."""
 
-    items: Sequence[ApiObject]
+    items: Sequence[UntypedObject]
     revision: int
 
 
@@ -44,7 +44,7 @@ class BlockingReader:
         """The wall time by the master's clock. Units: nanoseconds since the Unix epoch."""
         return time.time_ns() + self._ahead_ns
 
-    async def get(self, kind: Kind | str, namespace: str, name: str) -> ApiObject:
+    async def get(self, kind: Kind | str, namespace: str, name: str) -> UntypedObject:
         """One object."""
         request = api.EncodedGetRequest(namespace=namespace, name=name, **_naming(kind))
         return _decode(kind, self._call("Get", request, api.EncodedObject()))
@@ -72,7 +72,7 @@ class BlockingReader:
 
     def run_command(
         self,
-        pod: ApiObject,
+        pod: UntypedObject,
         container: str,
         command: Sequence[str],
         write: Callable[[bytes], None],
@@ -159,7 +159,7 @@ def _naming(kind: Kind | str) -> dict[str, Any]:
     )
 
 
-def _decode(kind: Kind | str, encoded: api.EncodedObject) -> ApiObject:
+def _decode(kind: Kind | str, encoded: api.EncodedObject) -> UntypedObject:
     """Decodes one object without the messages of other kinds."""
     field = UnknownFieldSet(encoded)[0]
     if (built_in := BY_NUMBER.get(field.field_number)) is not None:

@@ -18,7 +18,7 @@ from orchestra.client.security import SecurityCalls
 from orchestra.client.streams import LogStream, Watch
 from orchestra.client.types import ObjectList, PatchType, Propagation
 from orchestra.client.usage import UsageCalls
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
 
@@ -107,7 +107,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         *,
         subresource: str = "",
         timeout: float | None = None,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """One object; namespace is "" for cluster-scoped kinds.
 
         Raises: NotFound, also for the subresource.
@@ -167,7 +167,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     async def _all_pages(
         self, kind: Kind | str, request: api.ListRequest, timeout: float | None
     ) -> ObjectList:
-        items: list[ApiObject] = []
+        items: list[UntypedObject] = []
         while True:
             page = await self._page(kind, request, timeout)
             items += page.items
@@ -214,7 +214,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         subresource: str = "",
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Changes parts of an object.
 
         patch: in the JSON form of Kubernetes manifests. type: "strategic" merge patch, "merge" (RFC 7386) or
@@ -249,7 +249,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         uid: str | None = None,
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> tuple[ApiObject, bool]:
+    ) -> tuple[UntypedObject, bool]:
         """Deletes an object. Returns it, and whether it is gone already.
 
         Finalizers and the grace period may delay its end.

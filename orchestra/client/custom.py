@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import BadRequest, NotFound, NotSupported
 from orchestra.client.connection import Connection, Endpoint, Req, Res
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class KindCalls:
         except BadRequest as error:
             raise explained(error) from None
 
-    def _note(self, written: ApiObject, dry_run: bool) -> ApiObject:
+    def _note(self, written: UntypedObject, dry_run: bool) -> UntypedObject:
         """Remembers a definition that this client has written. Returns its argument."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
             spec = written.spec

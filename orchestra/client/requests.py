@@ -6,7 +6,7 @@ from typing import Any
 from orchestra.base.errors import BadRequest, invalid
 from orchestra.client.custom_forms import from_message, to_message
 from orchestra.client.types import kind_of_argument
-from orchestra.objects.kinds import ApiObject, Kind, kind_named, unwrap, wrap
+from orchestra.objects.kinds import Kind, UntypedObject, kind_named, unwrap, wrap
 from orchestra.objects.kinds.served import CustomKind, ParsedObject, is_custom
 from orchestra.pb import api_v1_pb2 as api
 
@@ -23,7 +23,7 @@ def naming(kind: Kind | str) -> dict[str, Any]:
     return {"kind": kind_of_argument(kind).number}
 
 
-def sent(obj: ApiObject) -> api.Object:
+def sent(obj: UntypedObject) -> api.Object:
     """A copy of the object for a request. Raises: BadRequest or Invalid for a wrong manifest."""
     if isinstance(obj, ParsedObject) or (isinstance(obj, Mapping) and is_custom(obj)):
         return api.Object(custom=to_message(obj))
@@ -39,7 +39,7 @@ def sent(obj: ApiObject) -> api.Object:
     return wrap(obj)
 
 
-def received(envelope: api.Object, like: object) -> ApiObject:
+def received(envelope: api.Object, like: object) -> UntypedObject:
     """The object of a response. `like` is the kind or the object that the caller has given."""
     if not envelope.HasField("custom"):
         return unwrap(envelope)

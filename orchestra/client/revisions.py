@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, Kind, UntypedObject, kind_of
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
@@ -33,7 +33,7 @@ class Revision(NamedTuple):
 
     number: int
     template: core.PodTemplateSpec
-    holder: ApiObject
+    holder: UntypedObject
 
     @property
     def cause(self) -> str:
@@ -41,7 +41,7 @@ class Revision(NamedTuple):
         return str(self.holder.metadata.annotations.get(CHANGE_CAUSE, ""))
 
 
-async def revisions_of(client: Lister, obj: ApiObject) -> list[Revision]:
+async def revisions_of(client: Lister, obj: UntypedObject) -> list[Revision]:
     """The revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
@@ -52,7 +52,7 @@ async def revisions_of(client: Lister, obj: ApiObject) -> list[Revision]:
     return [Revision(each.revision, held, each) for each in owned if (held := template_in(each)) is not None]
 
 
-async def running_revision(client: Lister, obj: ApiObject) -> int:
+async def running_revision(client: Lister, obj: UntypedObject) -> int:
     """The number of the revision that is being rolled out, 0 while it has none."""
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")
@@ -62,7 +62,7 @@ async def running_revision(client: Lister, obj: ApiObject) -> int:
     return max((each.number for each in await revisions_of(client, obj)), default=0)
 
 
-def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revision:
+def numbered(obj: UntypedObject, revisions: Sequence[Revision], number: int) -> Revision:
     """The revision with a number. Raises: OrchestraError."""
     for found in revisions:
         if found.number == number:
@@ -73,7 +73,7 @@ def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revi
     )
 
 
-def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
+def annotations_after_undo(obj: UntypedObject, old: Revision) -> dict[str, str]:
     """A ReplicaSet remembers all annotations of its owner, a ControllerRevision only the change's cause."""
 
     def is_remembered(key: str) -> bool:

@@ -5,7 +5,7 @@ from typing import Literal
 
 from orchestra.base.errors import NotFound
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import ApiObject, Kind, kind_named
+from orchestra.objects.kinds import Kind, UntypedObject, kind_named
 
 EventType = Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
 PatchType = Literal["strategic", "merge", "json"]
@@ -22,12 +22,12 @@ class ObjectList:
     remaining: how many objects are on later pages; None if the server does not know.
     """
 
-    items: list[ApiObject]
+    items: list[UntypedObject]
     revision: int
     continue_: str = ""
     remaining: int | None = None
 
-    def __iter__(self) -> Iterator[ApiObject]:
+    def __iter__(self) -> Iterator[UntypedObject]:
         return iter(self.items)
 
     def __len__(self) -> int:
@@ -42,7 +42,7 @@ class WatchEvent:
     """
 
     type: EventType
-    obj: ApiObject
+    obj: UntypedObject
     revision: int
 
 

@@ -24,7 +24,7 @@ from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.unreached_leader import leave_when_unreached
-from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder
 from orchestra.store.informer import Informers
@@ -136,7 +136,7 @@ class ControlPlane:
         for controller in self.controllers.controllers:
             await controller.prepare()
 
-    def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _count_deletion(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is None:
             self._deletions += 1
             if not self._deletions % _CHECK_EVERY_DELETIONS:

@@ -20,7 +20,7 @@ from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
 from orchestra.master import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.objects.kinds import SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES, POOL, ClusterRanges, joined, pool_networks, ranges_of
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.keys import MasterKeys
@@ -115,7 +115,7 @@ class MasterNetwork:
             self.ranges = ranges
             self._keys.name_service(_service_hosts(ranges))
 
-    async def _found(self) -> ApiObject:
+    async def _found(self) -> UntypedObject:
         routes = machine_networks.routes()
         own = machine_addresses()
         if not ip_problem(host := host_of(self._settings.api_address(0)).strip("[]")):
@@ -138,7 +138,7 @@ class MasterNetwork:
             log.info(note)
         return default
 
-    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is None or new.metadata.name != KUBERNETES or (ranges := ranges_of(new)) == self.ranges:
             return
         self.take(ranges)

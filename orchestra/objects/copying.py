@@ -1,16 +1,16 @@
 """Copies objects and their fields, for code that may not change the object that it is given."""
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 
 
-def copy_of(obj: ApiObject) -> ApiObject:
+def copy_of(obj: UntypedObject) -> UntypedObject:
     """A copy that shares nothing with `obj`."""
     copy = type(obj)()
     copy.CopyFrom(obj)
     return copy
 
 
-def copy_field(field: str, target: ApiObject, source: ApiObject) -> None:
+def copy_field(field: str, target: UntypedObject, source: UntypedObject) -> None:
     """Makes `target.field` what it is in `source`, and absent if it is absent there."""
     if not source.HasField(field):
         target.ClearField(field)

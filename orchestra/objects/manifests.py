@@ -59,7 +59,7 @@ class Problem:
 class ManifestObject:
     """An object as it is written, without defaults, and its position."""
 
-    obj: kinds.ApiObject
+    obj: kinds.UntypedObject
     source: str
     line: int
     # Its JSON form.
@@ -292,7 +292,7 @@ def _has_only_items(data: dict[str, Any]) -> bool:
     return "items" in data and not (isinstance(metadata, dict) and {"name", "generateName"} & set(metadata))
 
 
-def _check_name(obj: kinds.ApiObject) -> list[Violation]:
+def _check_name(obj: kinds.UntypedObject) -> list[Violation]:
     return [] if obj.metadata.name else [Violation("metadata.name", "is missing")]
 
 
@@ -306,7 +306,7 @@ def _is_independent(root: Node, path: TreePath, violation: Violation, undecoded:
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)
 
 
-def _as_created(obj: kinds.ApiObject) -> kinds.ApiObject:
+def _as_created(obj: kinds.UntypedObject) -> kinds.UntypedObject:
     """The object as a create would store it, for validation."""
     trial = copy_of(obj)
     set_defaults(trial)

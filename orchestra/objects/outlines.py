@@ -7,14 +7,14 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from orchestra.objects.codec.excerpts import Path, excerpter
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 
 # The schemas of a larger definition take tens of milliseconds to decode.
 _LARGE_BYTES: Final = 64 << 10
 
 
-def outline_of(kind: Kind) -> Callable[[ApiObject], ApiObject] | None:
+def outline_of(kind: Kind) -> Callable[[UntypedObject], UntypedObject] | None:
     """The function that makes the outlines of a kind. None if its objects are kept whole."""
     if kind is CUSTOM_RESOURCE_DEFINITION:
         return _without_schemas
@@ -35,7 +35,7 @@ def cut_for_outline(kind: Kind, encoded: bytes) -> bytes:
 @cache
 def _schema_cutter() -> Callable[[bytes], bytes]:
     paths: list[Path] = []
-    message: ApiObject = CUSTOM_RESOURCE_DEFINITION.message
+    message: UntypedObject = CUSTOM_RESOURCE_DEFINITION.message
     holder = message.DESCRIPTOR
     parents: Path = ()
     for name in ("spec", "versions", "schema"):
@@ -45,7 +45,7 @@ def _schema_cutter() -> Callable[[bytes], bytes]:
     return excerpter(message, frozenset(paths))
 
 
-def _metadata_only(obj: ApiObject) -> ApiObject:
+def _metadata_only(obj: UntypedObject) -> UntypedObject:
     outline = kind_of(obj).new()
     outline.apiVersion = obj.apiVersion
     outline.metadata.CopyFrom(obj.metadata)
@@ -53,7 +53,7 @@ def _metadata_only(obj: ApiObject) -> ApiObject:
     return compact(outline)
 
 
-def _without_schemas(definition: ApiObject) -> ApiObject:
+def _without_schemas(definition: UntypedObject) -> UntypedObject:
     outline = type(definition)()
     _copy_without(outline, definition, "spec")
     _copy_without(outline.spec, definition.spec, "versions")
@@ -63,13 +63,13 @@ def _without_schemas(definition: ApiObject) -> ApiObject:
     return compact(outline)
 
 
-def _copy_without(target: ApiObject, source: ApiObject, left_out: str) -> None:
+def _copy_without(target: UntypedObject, source: UntypedObject, left_out: str) -> None:
     """Copies all fields but one, which would be slow to copy."""
     fields = {field.name: value for field, value in source.ListFields() if field.name != left_out}
     target.CopyFrom(type(source)(**fields))
 
 
-def compact(outline: ApiObject) -> ApiObject:
+def compact(outline: UntypedObject) -> UntypedObject:
     """A new message without managed fields. A message keeps the memory of the fields that were cleared."""
     outline.metadata.ClearField("managedFields")
     return type(outline).FromString(outline.SerializeToString())

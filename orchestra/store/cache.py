@@ -11,16 +11,16 @@ from typing import Final
 
 from orchestra.aio.slices import sliced
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import ApiObject, name_of
+from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.store.parts import ALL_PARTS, METADATA, SPEC, changed_parts
 
 log = get_logger("store.informer")
 
-IndexBy = Callable[[ApiObject], Iterable[str]]
+IndexBy = Callable[[UntypedObject], Iterable[str]]
 Key = tuple[str, str]
-Objects = list[ApiObject]
+Objects = list[UntypedObject]
 # Makes the object of stored bytes, with a revision as its resourceVersion.
-Decode = Callable[[bytes, int], ApiObject]
+Decode = Callable[[bytes, int], UntypedObject]
 
 # How many objects of one kind stay decoded. That many pods take about 100 MB.
 DECODED_MAX: Final = 16_384
@@ -32,7 +32,7 @@ class _Entry:
     __slots__ = ("buckets", "indexed", "obj", "revision", "stored")
 
     def __init__(self) -> None:
-        self.obj: ApiObject | None = None
+        self.obj: UntypedObject | None = None
         self.stored = b""
         self.revision = self.indexed = 0
         self.buckets: tuple[_Bucket, ...] = ()
@@ -62,7 +62,7 @@ class _Index:
         self.errors = 0
         self.buckets: dict[str, _Bucket] = {}
 
-    def file(self, entry: _Entry, obj: ApiObject) -> None:
+    def file(self, entry: _Entry, obj: UntypedObject) -> None:
         try:
             values = tuple(self.by(obj))
         except Exception as error:  # noqa: BLE001 - an index's defect must not stop the cache
@@ -131,7 +131,7 @@ class ObjectCache:
         """How often index functions have raised."""
         return sum(index.errors for index in self._indexes.values())
 
-    def get(self, namespace: str, name: str) -> ApiObject | None:
+    def get(self, namespace: str, name: str) -> UntypedObject | None:
         """One object, None if there is none. Cluster-scoped kinds ignore `namespace`."""
         entries = self._entries.get(namespace if self._is_namespaced else "")
         if entries is None or (entry := entries.get(name)) is None:
@@ -148,12 +148,12 @@ class ObjectCache:
         spaces = self._entries.values() if namespace is None else [self._entries.get(namespace, {})]
         return [self._look(it) if it.obj is None else it.obj for space in spaces for it in space.values()]
 
-    async def each(self) -> AsyncIterator[ApiObject]:
+    async def each(self) -> AsyncIterator[UntypedObject]:
         """Yields the objects in slices, each in its newest state. It may leave out those that come later."""
         async for entry in self._each_entry():
             yield self._look(entry) if entry.obj is None else entry.obj
 
-    def walk(self) -> Iterator[ApiObject]:
+    def walk(self) -> Iterator[UntypedObject]:
         """Does what `each` does, for a reader that pauses by itself."""
         for namespace in tuple(self._entries):
             for name in self.names(namespace):
@@ -179,14 +179,14 @@ class ObjectCache:
         entries = self._indexes[index].buckets.get(value, ())
         return [self._revive(it) if it.obj is None else it.obj for it in entries]
 
-    async def each_in(self, index: str, value: str) -> AsyncIterator[ApiObject]:
+    async def each_in(self, index: str, value: str) -> AsyncIterator[UntypedObject]:
         """Yields what `by_index` returns, in slices. It leaves out objects that leave or come meanwhile."""
         bucket = self._indexes[index].buckets.get(value, ())
         async for entry in sliced(tuple(bucket)):
             if entry in bucket:
                 yield self._look(entry) if entry.obj is None else entry.obj
 
-    def one_in(self, index: str, value: str) -> ApiObject | None:
+    def one_in(self, index: str, value: str) -> UntypedObject | None:
         """The last object that has got a value in an index, None if none has it."""
         for entry in reversed(self._indexes[index].buckets.get(value, ())):
             return self._revive(entry) if entry.obj is None else entry.obj
@@ -214,7 +214,7 @@ class ObjectCache:
             for entry in entries.values():
                 index.file(entry, self._look(entry) if entry.obj is None else entry.obj)
 
-    def put(self, key: Key, new: ApiObject | None, stored: bytes = b"", revision: int = 0) -> int:
+    def put(self, key: Key, new: UntypedObject | None, stored: bytes = b"", revision: int = 0) -> int:
         """Stores an object's new state, None for a deleted one. Returns the parts that may differ."""
         if new is None:
             self._remove(key)
@@ -256,11 +256,11 @@ class ObjectCache:
             async for name in sliced(tuple(self._entries.get(namespace, ()))):
                 self._remove((namespace, name))
 
-    def _look(self, entry: _Entry) -> ApiObject:
+    def _look(self, entry: _Entry) -> UntypedObject:
         assert self._decode is not None
         return self._decode(entry.stored, entry.revision)
 
-    def _revive(self, entry: _Entry) -> ApiObject:
+    def _revive(self, entry: _Entry) -> UntypedObject:
         obj = entry.obj = self._look(entry)
         self._keep_decoded(entry)
         return obj

@@ -9,7 +9,7 @@ from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.watches import follow, until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_node_ports
-from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, REPLICA_SET, ApiObject
+from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, REPLICA_SET, UntypedObject
 from orchestra.pb import apps
 from orchestra.pb import autoscaling_v2_pb2 as autoscaling
 from scripts.benchmarks.figures import Figure, latency, percentile
@@ -57,10 +57,10 @@ def autoscaler(kind: str, name: str, least: int, most: int) -> autoscaling.Horiz
     return made
 
 
-async def measured(client: Client, name: str) -> ApiObject | None:
+async def measured(client: Client, name: str) -> UntypedObject | None:
     """Waits until an autoscaler has measurements of its pods, and returns it."""
 
-    def is_active(found: ApiObject | None) -> bool:
+    def is_active(found: UntypedObject | None) -> bool:
         conditions = found.status.conditions if found else ()
         return any(each.type == "ScalingActive" and each.status == "True" for each in conditions)
 

@@ -11,7 +11,7 @@ from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.objects.kinds import NODE, POD, ApiObject
+from orchestra.objects.kinds import NODE, POD, UntypedObject
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import apps, core
 from orchestra.security.auth.model import SUPERUSERS
@@ -44,7 +44,7 @@ async def cluster_of(
 async def need_pod_network(client: Client) -> None:
     """Raises RuntimeError unless the kernel serves Services: the figure would be that of the proxy."""
 
-    def all_have_one(nodes: Mapping[str, ApiObject]) -> bool:
+    def all_have_one(nodes: Mapping[str, UntypedObject]) -> bool:
         said = [
             each for node in nodes.values() for each in node.status.conditions if each.type == POD_NETWORK
         ]
@@ -133,7 +133,7 @@ async def agent_failover_ms() -> list[Figure]:
     taken: list[float] = []
     async with cluster_of(3, keep=False) as (cluster, client):
         await client.create(sleepers("six", 6))
-        running: list[ApiObject] = []
+        running: list[UntypedObject] = []
 
         def six_running(pods: object) -> bool:
             assert isinstance(pods, dict)

@@ -14,7 +14,7 @@ from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.watches import follow, gone, until
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
 from orchestra.pb import apps, core
@@ -123,7 +123,7 @@ class _Cycles:
     async def watch(self) -> None:
         """Follows the Deployments until it is cancelled."""
 
-        def note(found: Mapping[str, ApiObject]) -> bool:
+        def note(found: Mapping[str, UntypedObject]) -> bool:
             for each in found.values():
                 asleep = self._asleep[each.metadata.name]
                 if waking_replicas(each):

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Expired, Unavailable
 from orchestra.client import Client
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
@@ -98,7 +98,7 @@ async def ready_pods(client: Client, seconds: float) -> dict[str, str]:
     raise TimeoutError(f"not {REPLICAS} ready pods after {seconds:g} s: {state}")
 
 
-def _settled(deployment: ApiObject, pods: list[ApiObject]) -> bool:
+def _settled(deployment: UntypedObject, pods: list[UntypedObject]) -> bool:
     status = deployment.status
     return (
         status.observedGeneration >= deployment.metadata.generation
@@ -108,7 +108,7 @@ def _settled(deployment: ApiObject, pods: list[ApiObject]) -> bool:
     )
 
 
-def _describe(pod: ApiObject) -> str:
+def _describe(pod: UntypedObject) -> str:
     deleting = " deleting" if pod.metadata.HasField("deletionTimestamp") else ""
     ready = "ready" if is_ready(pod) else "not ready"
     return f"{pod.metadata.name} {pod.status.phase} {ready}{deleting} on {pod.spec.nodeName}"

@@ -37,7 +37,7 @@ async def _send_grown(sender: Sender, tried: Input, name: str) -> Answer:
     points = tried.shape.split("+")
     base = base_object(kinds.BY_NAME[points[0].partition(":")[0]], name)
 
-    def grown(count: int) -> kinds.ApiObject:
+    def grown(count: int) -> kinds.UntypedObject:
         obj = copy_of(base)
         for point in points:
             grow(obj, point, count, is_empty=tried.is_empty)

@@ -3,14 +3,14 @@
 from pathlib import Path
 
 from orchestra.client import Client
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.manifests import load_documents
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
 PROBE_SECONDS = 60
 
 
-async def apply(client: Client, name: str) -> list[ApiObject]:
+async def apply(client: Client, name: str) -> list[UntypedObject]:
     """Applies one, and answers what it has come to.
 
     Its pods may take their time to say that they are ready: here nobody is to be taken out of rotation because

@@ -16,8 +16,8 @@ from orchestra.objects.kinds import (
     ROLE,
     RUNTIME_CLASS,
     SERVICE_ACCOUNT,
-    ApiObject,
     Kind,
+    UntypedObject,
     kind_of,
     unwrap,
 )
@@ -60,7 +60,7 @@ class Form:
     async def check_patch(self, request: api.PatchRequest) -> None:
         """Checks a patch before the store sees it. Raises: BadRequest, Invalid."""
 
-    async def taken(self, sent: api.Object) -> ApiObject:
+    async def taken(self, sent: api.Object) -> UntypedObject:
         """The object of a request as the store takes it. Raises: BadRequest, Invalid."""
         return unwrap(sent)
 
@@ -68,7 +68,7 @@ class Form:
         """Encoded objects of the store as those of a response."""
         return items
 
-    async def written(self, obj: ApiObject) -> bytes:
+    async def written(self, obj: UntypedObject) -> bytes:
         """The encoded api.Object of what a write has returned."""
         return envelope(self.kind, (await self.shown([public(obj).SerializeToString()]))[0])
 
@@ -77,7 +77,7 @@ class Form:
         return [wire.watch_event(self.kind, event) for event in events]
 
 
-def _planned(request: Any) -> tuple[ApiObject, ...]:
+def _planned(request: Any) -> tuple[UntypedObject, ...]:
     """Returns the objects that a dry run is to count on. Raises: BadRequest, Invalid."""
     envelopes = getattr(request, "planned", ())
     if not envelopes:

@@ -12,7 +12,7 @@ from orchestra.aio.slices import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
-from orchestra.objects.kinds import DEPLOYMENT, MUTATING_WEBHOOK_CONFIGURATION, NODE, POD, ApiObject, Kind
+from orchestra.objects.kinds import DEPLOYMENT, MUTATING_WEBHOOK_CONFIGURATION, NODE, POD, Kind, UntypedObject
 from orchestra.objects.pods.phases import PHASES
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
@@ -92,7 +92,7 @@ async def _add_counts(figures: Metrics, objects: ObjectStore) -> None:
 async def _add_states(figures: Metrics, informers: Informers, revision: int) -> None:
     """The states of pods, nodes and deployments, from the informers' caches."""
 
-    async def cached(kind: Kind) -> AsyncIterator[ApiObject]:
+    async def cached(kind: Kind) -> AsyncIterator[UntypedObject]:
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from orchestra.control.controllers import webhook_pods
-from orchestra.objects.kinds import API_SERVICE, POD, ApiObject
+from orchestra.objects.kinds import API_SERVICE, POD, UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
@@ -90,7 +90,7 @@ class ExtensionChecks:
             remedy=advice.conversion_remedy(definition.name, client, error.why),
         )
 
-    async def _probe(self, client: ApiObject, review: bytes, seconds: float) -> RemoteError | None:
+    async def _probe(self, client: UntypedObject, review: bytes, seconds: float) -> RemoteError | None:
         """Returns why a server does not work, None if it does."""
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
@@ -154,7 +154,7 @@ class ExtensionChecks:
         )
 
 
-def _broken(client: ApiObject, error: RemoteError) -> str:
+def _broken(client: UntypedObject, error: RemoteError) -> str:
     return f"does not work: {advice.cause(client, error.why)} ({error})"
 
 
@@ -184,7 +184,7 @@ def _some(texts: Sequence[str], between: str) -> str:
     return between.join(texts[:_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _unavailable(service: ApiObject) -> Iterator[Fault]:
+def _unavailable(service: UntypedObject) -> Iterator[Fault]:
     spec = service.spec
     name = service.metadata.name
     namespace = shlex.quote(spec.service.namespace)

@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden
 from orchestra.control.agents.first_token import FirstToken, no_token
-from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
+from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, UntypedObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import authentication, core
@@ -35,7 +35,9 @@ def check_terms(audiences: Sequence[str], seconds: int) -> None:
         raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
 
 
-def check_node_token(node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec) -> None:
+def check_node_token(
+    node: str, bound: UntypedObject | None, request: authentication.TokenRequestSpec
+) -> None:
     """Raises Forbidden unless a node asks for a token that a volume of one of its pods has."""
     audiences = list(request.audiences) or [""]
     if bound is None or kind_of(bound) is not POD:
@@ -74,12 +76,12 @@ async def reviewed_request(
 
 def signed_token(
     gate: Gate,
-    account: ApiObject,
+    account: UntypedObject,
     audiences: Sequence[str],
     seconds: int,
     *,
-    bound: ApiObject | None = None,
-    node: ApiObject | None = None,
+    bound: UntypedObject | None = None,
+    node: UntypedObject | None = None,
     holder: str = "",
 ) -> tuple[str, Claims]:
     """Returns a new token of an account, and what it says. The master's keys have to be ready.

@@ -17,7 +17,7 @@ from orchestra.api.rest.status import invalid_options
 from orchestra.api.rest.targets import Target
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.security.access.calls import CALLER
@@ -179,7 +179,7 @@ class Call:
         is_long = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
         return await self._bodies.decode(body, step, is_long=is_long)
 
-    async def read_object(self, options: str = "CreateOptions") -> ApiObject:
+    async def read_object(self, options: str = "CreateOptions") -> UntypedObject:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.
 
         `options` is Kubernetes' name for the request's parameters. Raises: ApiError.
@@ -202,7 +202,7 @@ class Call:
             raise invalid_options(options, "fieldValidation", why, "FieldValueNotSupported")
         return validation
 
-    def place(self, obj: ApiObject) -> None:
+    def place(self, obj: UntypedObject) -> None:
         """Gives an object of the body the path's namespace. Raises: BadRequest if it names another object."""
         metadata = obj.metadata
         target = self.target

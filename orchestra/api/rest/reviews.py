@@ -10,7 +10,7 @@ from orchestra.api.rest.calls import Call, Handler, Route
 from orchestra.api.rest.options import is_dry_run
 from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import BadRequest, Forbidden, Unauthorized, Violation, invalid
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import authentication, authorization
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
@@ -49,7 +49,7 @@ def _about_itself(call: Call, asked: Attributes) -> Sequence[Attributes]:
     return () if AUTHENTICATED in CALLER.get().user.groups else (asked,)
 
 
-async def _question(call: Call) -> ApiObject:
+async def _question(call: Call) -> UntypedObject:
     """Reads a review, without any answer that the client has put into it. Raises: ApiError."""
     is_dry_run(call.query.all("dryRun"), "CreateOptions")
     review = await call.read_object()
@@ -138,7 +138,7 @@ def _describe(info: authentication.UserInfo, user: User) -> None:
         info.extra[key].items.append(value)
 
 
-def _attributes(spec: ApiObject) -> Attributes:
+def _attributes(spec: UntypedObject) -> Attributes:
     if spec.HasField("nonResourceAttributes"):
         # An empty path would be taken for a resource.
         return Attributes(spec.nonResourceAttributes.verb, path=spec.nonResourceAttributes.path or "/")
@@ -153,7 +153,7 @@ def _attributes(spec: ApiObject) -> Attributes:
     )
 
 
-def _mistakes(review: ApiObject, kind: str) -> Iterator[Violation]:
+def _mistakes(review: UntypedObject, kind: str) -> Iterator[Violation]:
     """Finds what is wrong with an access review, in Kubernetes' words."""
     spec = review.spec
     metadata = review.metadata

@@ -19,7 +19,7 @@ from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.options import is_dry_run, write_options
 from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
-from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, UntypedObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
 from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
@@ -97,7 +97,9 @@ class _Tokens:
             request.status.expirationTimestamp.seconds = claims.expires_seconds
         return call.reply(request, 201)
 
-    async def _bound(self, reference: authentication.BoundObjectReference, account: ApiObject) -> ApiObject:
+    async def _bound(
+        self, reference: authentication.BoundObjectReference, account: UntypedObject
+    ) -> UntypedObject:
         """Finds the object with which a token is to end. Raises: BadRequest, NotFound, Conflict."""
         group, _, version = reference.apiVersion.rpartition("/")
         kind = next((each for each in BOUND_KINDS if each.kind == reference.kind and not group), None)

@@ -15,7 +15,7 @@ from orchestra.api.rest.reading import list_revision, selection
 from orchestra.api.rest.showing import Showing, small_table
 from orchestra.api.rest.status import invalid_options, success
 from orchestra.base.errors import BadRequest, Violation, invalid
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
 from orchestra.security.access.calls import CALLER
@@ -79,7 +79,7 @@ class Writing:
         obj, is_new = await self._patched(call)
         return await showing.written(obj, 201 if is_new else 200)
 
-    async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
+    async def _patched(self, call: Call) -> tuple[UntypedObject, bool]:
         target = call.target
         query = call.query
         media = call.media_type
@@ -170,7 +170,7 @@ class Writing:
         for first in range(0, len(items), _SHOWN_AT_ONCE):
             await yield_if_due(for_answer=True)
             part = slice(first, first + _SHOWN_AT_ONCE)
-            shown: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
+            shown: Sequence[UntypedObject] = [kind.message.FromString(each) for each in items[part]]
             if showing.version:
                 shown = await self._objects.converted_after_write(shown, call.resource, call.warn)
             items[part] = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]

@@ -14,7 +14,7 @@ from orchestra.objects.kinds import (
     NODE,
     POD,
     SERVICE,
-    ApiObject,
+    UntypedObject,
     kind_named,
     kind_of,
     name_of,
@@ -133,7 +133,7 @@ async def party_of(reading: Reading, word: str, *, is_source: bool) -> Party:
     return Party([_end_of(reading, pod, is_source=is_source) for pod in pods])
 
 
-async def _pods_of(reading: Reading, obj: ApiObject, word: str) -> list[core.Pod]:
+async def _pods_of(reading: Reading, obj: UntypedObject, word: str) -> list[core.Pod]:
     """Returns the live pods of a workload or a Service, or else one that is made of its template."""
     strategy = strategy_of(kind_of(obj))
     if kind_of(obj) is CRON_JOB:

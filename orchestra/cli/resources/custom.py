@@ -9,7 +9,7 @@ from orchestra.cli.resources.files import Loaded, load
 from orchestra.cli.session import Session
 from orchestra.objects.codec import decode
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.manifests import ManifestObject
 from orchestra.objects.network import gateways
@@ -20,7 +20,7 @@ from orchestra.pb import meta
 class DefinedKind(CustomKind):
     """A version of a kind as a definition among the manifests has it. The master may not know it yet."""
 
-    def __init__(self, definition: ApiObject, version: Any) -> None:
+    def __init__(self, definition: UntypedObject, version: Any) -> None:
         spec = definition.spec
         names = definition.spec.names
         super().__init__(

@@ -6,7 +6,7 @@ same file. `apply`, `create` and `diff` therefore send such objects along with t
 
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 
 _ROLES = (kinds.ROLE, kinds.CLUSTER_ROLE)
 _LOOKED_UP = (kinds.NAMESPACE, kinds.SERVICE_ACCOUNT, kinds.PRIORITY_CLASS, kinds.RUNTIME_CLASS, *_ROLES)
@@ -18,9 +18,9 @@ class PlannedObjects:
     """The results of the dry runs so far, of the kinds that admission looks up by name."""
 
     def __init__(self) -> None:
-        self._by_name: dict[tuple[Kind, str, str], ApiObject] = {}
+        self._by_name: dict[tuple[Kind, str, str], UntypedObject] = {}
 
-    def add(self, result: ApiObject) -> None:
+    def add(self, result: UntypedObject) -> None:
         """Remembers what the master has answered to a dry run, unless the object exists already."""
         kind = kind_of(result)
         if kind in _LOOKED_UP and not result.metadata.resourceVersion:
@@ -31,7 +31,7 @@ class PlannedObjects:
             if short.ByteSize() <= _SENT_BYTES_MAX:
                 self._by_name[kind, result.metadata.namespace, result.metadata.name] = short
 
-    def needed_by(self, obj: ApiObject) -> list[ApiObject]:
+    def needed_by(self, obj: UntypedObject) -> list[UntypedObject]:
         """Returns the remembered objects that the admission of `obj` looks up."""
         namespace = obj.metadata.namespace
         wanted = [(kinds.NAMESPACE, "", namespace)]

@@ -6,7 +6,7 @@ from orchestra.base.errors import Forbidden, InternalError, NotFound, OrchestraE
 from orchestra.cli.errors import sentences
 from orchestra.cli.resources.arguments import Selection, select_built_in, select_served
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, Kind, UntypedObject, kind_of
 
 
 class Found:
@@ -15,7 +15,7 @@ class Found:
     as_list: the request was for several objects, even if there is only one.
     """
 
-    def __init__(self, objects: Sequence[ApiObject] = (), *, as_list: bool = False) -> None:
+    def __init__(self, objects: Sequence[UntypedObject] = (), *, as_list: bool = False) -> None:
         self.objects = [*objects]
         self.failures: list[OrchestraError] = []
         self.as_list = as_list
@@ -49,7 +49,7 @@ async def get_all(
     With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name.
     """
 
-    async def one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
+    async def one(kind: Kind, namespace: str, name: str) -> UntypedObject | NotFound:
         try:
             return await session.client.get(kind, scope(kind, namespace), name)
         except NotFound as error:
@@ -72,7 +72,7 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
     labels = getattr(session.options, "selector", "")
     fields = getattr(session.options, "field_selector", "")
 
-    async def items(kind: Kind) -> Sequence[ApiObject]:
+    async def items(kind: Kind) -> Sequence[UntypedObject]:
         try:
             return (
                 await session.client.list(kind, scope(kind, namespace), labels=labels, fields=fields)
@@ -138,7 +138,7 @@ async def find(
     return await list_all(session, selection.kinds, session.namespace)
 
 
-def target_of(obj: ApiObject) -> tuple[Kind, str, str]:
+def target_of(obj: UntypedObject) -> tuple[Kind, str, str]:
     """An object's kind, namespace and name."""
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 

@@ -8,7 +8,7 @@ from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import KINDS, ApiObject, api_version_of, kind_of
+from orchestra.objects.kinds import KINDS, UntypedObject, api_version_of, kind_of
 from orchestra.objects.quantity import canonical
 from orchestra.pb import autoscaling_v2 as v2
 
@@ -56,7 +56,7 @@ def _spec(session: Session) -> v2.HorizontalPodAutoscalerSpec:
     )
 
 
-def _autoscaler(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec, name: str) -> ApiObject:
+def _autoscaler(target: UntypedObject, spec: v2.HorizontalPodAutoscalerSpec, name: str) -> UntypedObject:
     kind = kind_of(target)
     if not kind.scalable:
         why = "its definition has no subresource scale"
@@ -72,7 +72,7 @@ def _autoscaler(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec, name: s
     return made
 
 
-def _lacking_request(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
+def _lacking_request(target: UntypedObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
     """The warning for a percentage of a request that the target's pods do not have, or nothing."""
     if not kind_of(target).is_built_in:
         return ""

@@ -9,7 +9,7 @@ from orchestra.cli.flags import DRY_RUN, SELECTOR
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import Found, find
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import NODE, ApiObject
+from orchestra.objects.kinds import NODE, UntypedObject
 
 
 async def nodes_named(session: Session, verb: str) -> Found:
@@ -21,7 +21,7 @@ async def nodes_named(session: Session, verb: str) -> Found:
     return await find(session)
 
 
-async def mark(session: Session, changes: Changes, node: ApiObject, *, unschedulable: bool) -> None:
+async def mark(session: Session, changes: Changes, node: UntypedObject, *, unschedulable: bool) -> None:
     """Marks one node, and prints the change."""
     done = "cordoned" if unschedulable else "uncordoned"
     if node.spec.unschedulable == unschedulable:

@@ -16,8 +16,8 @@ from orchestra.objects.kinds import (
     ROLE,
     ROLE_BINDING,
     SERVICE_ACCOUNT,
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 
 
@@ -34,7 +34,7 @@ async def _create(kind: Kind, session: Session) -> int:
     return 0
 
 
-async def _fill_role(role: ApiObject, session: Session) -> None:
+async def _fill_role(role: UntypedObject, session: Session) -> None:
     options = session.options
     paths = getattr(options, "non_resource_url", [])
     if labels := getattr(options, "aggregation_rule", ""):
@@ -59,7 +59,7 @@ async def _fill_role(role: ApiObject, session: Session) -> None:
         role.rules.add(verbs=options.verb, nonResourceURLs=paths)
 
 
-def _fill_binding(binding: ApiObject, session: Session) -> None:
+def _fill_binding(binding: UntypedObject, session: Session) -> None:
     options = session.options
     role = getattr(session.options, "role", "")
     if bool(role) == bool(options.clusterrole):

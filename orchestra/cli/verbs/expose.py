@@ -21,7 +21,7 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
     STATEFUL_SET,
-    ApiObject,
+    UntypedObject,
     kind_of,
 )
 from orchestra.pb import core
@@ -29,7 +29,7 @@ from orchestra.pb import core
 _NAME_LENGTH_MAX = 63
 
 
-def selector_of(obj: ApiObject) -> Mapping[str, str]:
+def selector_of(obj: UntypedObject) -> Mapping[str, str]:
     """The labels that select an object's pods.
 
     Raises: OrchestraError for a kind without pods, and for a selector that a service cannot have.
@@ -51,7 +51,7 @@ def selector_of(obj: ApiObject) -> Mapping[str, str]:
     return dict(labels)
 
 
-def ports_of(obj: ApiObject) -> list[tuple[int, str]]:
+def ports_of(obj: UntypedObject) -> list[tuple[int, str]]:
     """The declared ports with their protocols."""
     kind = kind_of(obj)
     if kind is SERVICE:
@@ -61,7 +61,7 @@ def ports_of(obj: ApiObject) -> list[tuple[int, str]]:
 
 
 def exposed(
-    obj: ApiObject,
+    obj: UntypedObject,
     *,
     name: str = "",
     selector: Mapping[str, str] | None = None,
@@ -93,7 +93,7 @@ def exposed(
     return made
 
 
-def _service(session: Session, obj: ApiObject, selector: Mapping[str, str], *ports: int) -> ApiObject:
+def _service(session: Session, obj: UntypedObject, selector: Mapping[str, str], *ports: int) -> UntypedObject:
     """The service that the flags ask for."""
     options = session.options
     made = exposed(
@@ -117,7 +117,7 @@ def _service(session: Session, obj: ApiObject, selector: Mapping[str, str], *por
     return overridden(session, made)
 
 
-async def _objects(session: Session) -> list[ApiObject]:
+async def _objects(session: Session) -> list[UntypedObject]:
     found = await find(session)
     found.raise_failures()
     if not found.objects:

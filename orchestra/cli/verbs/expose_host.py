@@ -11,7 +11,7 @@ from orchestra.cli.resources.typed_hosts import host_and_path, path_of
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import advise
 from orchestra.objects import intstr
-from orchestra.objects.kinds import INGRESS, POD, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import INGRESS, POD, SERVICE, Kind, UntypedObject, kind_of
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import (
     Route,
@@ -122,7 +122,7 @@ def _check_is_free(route: Route, namespace: str, other: networking.Ingress) -> N
 async def expose_host(
     session: Session,
     changes: Changes,
-    obj: ApiObject,
+    obj: UntypedObject,
     wanted: Sequence[tuple[str, str]],
     new_service: Callable[[int], core.Service],
 ) -> int:
@@ -173,7 +173,7 @@ async def expose_host(
 
 
 async def _service(
-    session: Session, obj: ApiObject, new_service: Callable[[int], core.Service]
+    session: Session, obj: UntypedObject, new_service: Callable[[int], core.Service]
 ) -> tuple[core.Service, int, bool]:
     """Returns the Service, its port, and whether it has yet to be created."""
     options = session.options
@@ -201,7 +201,7 @@ async def _service(
     return found, chosen.port, False
 
 
-def _declared(obj: ApiObject) -> Sequence[core.ServicePort]:
+def _declared(obj: UntypedObject) -> Sequence[core.ServicePort]:
     if kind_of(obj) is SERVICE:
         return [*obj.spec.ports]
     return [
@@ -210,15 +210,15 @@ def _declared(obj: ApiObject) -> Sequence[core.ServicePort]:
     ]
 
 
-def _pod(obj: ApiObject) -> ApiObject:
+def _pod(obj: UntypedObject) -> UntypedObject:
     return obj if kind_of(obj) is POD else obj.spec.template
 
 
-def _selects(selector: Mapping[str, str], obj: ApiObject) -> bool:
+def _selects(selector: Mapping[str, str], obj: UntypedObject) -> bool:
     return bool(selector) and dict(selector).items() <= dict(_pod(obj).metadata.labels).items()
 
 
-async def _get(session: Session, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+async def _get(session: Session, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
     try:
         return await session.client.get(kind, namespace, name)
     except NotFound:

@@ -3,7 +3,7 @@
 from orchestra.base.errors import ApiError, UsageError
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 
 OVERRIDES = (
     Flag("overrides", "A patch for the generated object, in JSON or YAML."),
@@ -16,7 +16,7 @@ OVERRIDES = (
 )
 
 
-def overridden(session: Session, made: ApiObject) -> ApiObject:
+def overridden(session: Session, made: UntypedObject) -> UntypedObject:
     """The object with the patch applied. Raises: UsageError."""
     text = session.options.overrides
     how = session.options.override_type

@@ -29,7 +29,7 @@ from orchestra.client.waiting.pulls import Pulls
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import changes as changes_of
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import DEPLOYMENT, Kind, UntypedObject, kind_of
 from orchestra.objects.printers.containers import describe_template
 from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
@@ -77,13 +77,13 @@ class _Stuck(OrchestraError):
     """The rollout will not end by itself."""
 
 
-async def _with_reasons(session: Session, obj: ApiObject, message: str, is_explained: bool) -> Reported:
+async def _with_reasons(session: Session, obj: UntypedObject, message: str, is_explained: bool) -> Reported:
     """The error, with the reasons why pods are not ready, and `why`'s short form if that is new."""
     hint = [] if is_explained else await hints.short_form(session, obj)
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
-async def _follow(session: Session, obj: ApiObject, explained: set[str]) -> None:
+async def _follow(session: Session, obj: UntypedObject, explained: set[str]) -> None:
     """Prints each change of the rollout's status until it is complete. Prints the current one in any case."""
     status, done = await _tell(session, obj, "")
     if done or not session.options.watch:
@@ -93,7 +93,7 @@ async def _follow(session: Session, obj: ApiObject, explained: set[str]) -> None
     await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj, explained))
 
 
-async def _until_complete(session: Session, obj: ApiObject, status: str) -> None:
+async def _until_complete(session: Session, obj: UntypedObject, status: str) -> None:
     async for now in changes_of(session.client, *target_of(obj)):
         if now is None:
             raise OrchestraError(f'object has been deleted: {kind_of(obj).resource} "{obj.metadata.name}"')
@@ -102,7 +102,7 @@ async def _until_complete(session: Session, obj: ApiObject, status: str) -> None
             return
 
 
-async def _tell(session: Session, now: ApiObject, last: str) -> tuple[str, bool]:
+async def _tell(session: Session, now: UntypedObject, last: str) -> tuple[str, bool]:
     """Prints the rollout's status unless it is `last`. Returns it, and whether the rollout is complete."""
     pinned = session.options.revision
     if pinned and (revision := await running_revision(session.client, now)) not in (0, pinned):
@@ -159,7 +159,7 @@ async def _history(session: Session) -> int:
     return 0
 
 
-def _rollback_to(obj: ApiObject, revisions: Sequence[Revision], revision: int) -> Revision:
+def _rollback_to(obj: UntypedObject, revisions: Sequence[Revision], revision: int) -> Revision:
     """The revision to roll back to; 0 means the one before the present template."""
     if revision:
         return numbered(obj, revisions, revision)
@@ -171,7 +171,7 @@ def _rollback_to(obj: ApiObject, revisions: Sequence[Revision], revision: int) -
     return earlier[-1]
 
 
-def _is_paused(obj: ApiObject) -> bool:
+def _is_paused(obj: UntypedObject) -> bool:
     return kind_of(obj) is DEPLOYMENT and bool(obj.spec.paused)
 
 
@@ -187,7 +187,7 @@ async def _undo(session: Session) -> int:
     return 0
 
 
-async def _undo_one(session: Session, changes: Changes, obj: ApiObject) -> None:
+async def _undo_one(session: Session, changes: Changes, obj: UntypedObject) -> None:
     name = obj.metadata.name
     if _is_paused(obj):
         raise OrchestraError(
@@ -216,7 +216,7 @@ def _patching(
     verb: str,
     done: str,
     kinds: Sequence[Kind],
-    refusal: Callable[[ApiObject], str],
+    refusal: Callable[[UntypedObject], str],
     patch: Callable[[Session], object],
 ) -> Callable[[Session], Coroutine[Any, Any, int]]:
     """The implementation of pause, resume and restart: checks and patches each workload."""

@@ -10,7 +10,7 @@ from orchestra.cli.resources.arguments import select
 from orchestra.cli.resources.generated import environment
 from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
+from orchestra.objects.kinds import CONFIG_MAP, SECRET, UntypedObject, kind_of
 from orchestra.pb import core
 
 _KEY_REFERENCES = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
@@ -37,7 +37,7 @@ async def _env(session: Session) -> int:
     if not variables and not removed:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
-    def change(obj: ApiObject) -> None:
+    def change(obj: UntypedObject) -> None:
         for container in containers_of(obj, options.containers):
             _update(container, variables, removed, overwrite=options.overwrite)
 

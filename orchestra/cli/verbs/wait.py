@@ -16,8 +16,8 @@ from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import gone, until
 from orchestra.objects.kinds import (
     JOB,
-    ApiObject,
     Kind,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.kinds.served import ParsedObject
@@ -29,7 +29,7 @@ _EXPLAINED_MAX = 10
 _WEEK_SECONDS = 7 * 24 * 3600.0
 
 
-def holds_of(text: str) -> Callable[[ApiObject], bool]:
+def holds_of(text: str) -> Callable[[UntypedObject], bool]:
     """Parses --for into a test: `condition=Ready[=False]` or `jsonpath={.a}[=b]`.
 
     Raises: UsageError.
@@ -39,7 +39,7 @@ def holds_of(text: str) -> Callable[[ApiObject], bool]:
         name, _, value = rest.partition("=")
         wanted = (value or "true").casefold()
 
-        def conditioned(obj: ApiObject) -> bool:
+        def conditioned(obj: UntypedObject) -> bool:
             if isinstance(obj, ParsedObject):
                 return _status_of(obj, name) == wanted
             found = getattr(getattr(obj, "status", None), "conditions", ())
@@ -55,7 +55,7 @@ def holds_of(text: str) -> Callable[[ApiObject], bool]:
         steps = relaxed_path(rest[: end + 1])
         wanted = rest[end + 2 :]
 
-        def valued(obj: ApiObject) -> bool:
+        def valued(obj: UntypedObject) -> bool:
             found = [show(value) for value in find_path(steps, manifest(obj))]
             return wanted in found if rest[end + 1 :] else any(found)
 
@@ -77,7 +77,7 @@ def _status_of(obj: ParsedObject, name: str) -> str:
     return ""
 
 
-def _observed(obj: ApiObject) -> bool:
+def _observed(obj: UntypedObject) -> bool:
     """False while the status belongs to an older generation of the object."""
     status = getattr(obj, "status", None)
     if status is None or not any(f.name == "observedGeneration" for f in status.DESCRIPTOR.fields):
@@ -94,7 +94,7 @@ async def _until(session: Session, kind: Kind, namespace: str, name: str, wanted
         return f"{object_name(obj)} condition met"
     holds = holds_of(wanted)
 
-    def met(found: ApiObject | None) -> bool:
+    def met(found: UntypedObject | None) -> bool:
         if found is None or holds(found):
             return found is not None
         # The conditions of a finished Job are final.
@@ -106,7 +106,7 @@ async def _until(session: Session, kind: Kind, namespace: str, name: str, wanted
     return f"{typed_name(kind, name)} condition met"
 
 
-async def _gone(session: Session, obj: ApiObject) -> str:
+async def _gone(session: Session, obj: UntypedObject) -> str:
     await gone(session.client, obj)
     return f"{object_name(obj)} condition met"
 

@@ -14,8 +14,8 @@ from orchestra.objects.kinds import (
     NODE,
     POD,
     SERVICE,
-    ApiObject,
     Kind,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.pods.network import POD_NETWORK
@@ -33,7 +33,7 @@ ROLLOUT_SECONDS = 120.0
 
 
 async def wait_for_object(
-    client: "Client", obj: ApiObject, show: Show, say: Show | None = None, *, seconds: float = 0
+    client: "Client", obj: UntypedObject, show: Show, say: Show | None = None, *, seconds: float = 0
 ) -> None:
     """Waits until replicas are available, a pod is ready, a Job is complete, or a Service answers.
 
@@ -46,7 +46,7 @@ async def wait_for_object(
     name = obj.metadata.name
     label = f"{kind.singular}/{name}"
 
-    def done(objects: Mapping[str, ApiObject]) -> bool:
+    def done(objects: Mapping[str, UntypedObject]) -> bool:
         now = objects.get(f"{namespace}/{name}")
         if now is None:
             return False
@@ -54,12 +54,12 @@ async def wait_for_object(
         show(f"{label}: {have} of {want} available")
         return complete
 
-    def pod_ready(objects: Mapping[str, ApiObject]) -> bool:
+    def pod_ready(objects: Mapping[str, UntypedObject]) -> bool:
         now = objects.get(f"{namespace}/{name}")
         show(f"{label}: {now.status.phase if now is not None else 'waiting'}")
         return now is not None and (is_ready(now) or now.status.phase in FINISHED)
 
-    def answered(slices: Mapping[str, ApiObject]) -> bool:
+    def answered(slices: Mapping[str, UntypedObject]) -> bool:
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
@@ -68,7 +68,7 @@ async def wait_for_object(
             for each in slices.values()
         )
 
-    async def until(watched: Kind, enough: Callable[[Mapping[str, ApiObject]], bool]) -> None:
+    async def until(watched: Kind, enough: Callable[[Mapping[str, UntypedObject]], bool]) -> None:
         def extend() -> None:
             if not limit.expired():
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
@@ -97,7 +97,7 @@ async def wait_for_object(
         raise OrchestraError("\n".join(lines)) from None
 
 
-def _is_job_done(job: ApiObject | None) -> bool:
+def _is_job_done(job: UntypedObject | None) -> bool:
     """Returns whether the Job is suspended or complete. It raises OrchestraError if the Job has failed."""
     from orchestra.client.waiting.unready import outcome_of
 

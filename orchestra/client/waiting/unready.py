@@ -11,7 +11,7 @@ from orchestra.objects.kinds import (
     JOB,
     POD,
     REPLICA_SET,
-    ApiObject,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.printers.ages import time_ns
@@ -99,7 +99,7 @@ def reason_lines(reasons: Mapping[str, str]) -> list[str]:
     return [*lines[:_LINES_MAX], *([f"and {left} more reasons: see orchestra get pods"] if left > 0 else [])]
 
 
-async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
+async def unready_reasons(client: "Client", obj: UntypedObject) -> list[str]:
     """A line for each reason why the pods of a workload, or a pod, are not ready.
 
     Errors are ignored, since the lines only explain another error.
@@ -124,7 +124,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     ]
 
 
-async def _pods(client: "Client", obj: ApiObject) -> Sequence[core.Pod]:
+async def _pods(client: "Client", obj: UntypedObject) -> Sequence[core.Pod]:
     """The pod itself, or a workload's pods; of a deployment only those of the newest revision."""
     if kind_of(obj) is POD:
         return [obj]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 log = get_logger("up")
 
 
-async def changes(client: "Client", kind: Kind, namespace: str, name: str) -> AsyncIterator[ApiObject | None]:
+async def changes(
+    client: "Client", kind: Kind, namespace: str, name: str
+) -> AsyncIterator[UntypedObject | None]:
     """Yields the object as it is now and after each change, without end. None means that it is absent."""
     namespace = namespace if kind.namespaced else ""
     while True:
@@ -32,8 +34,8 @@ async def changes(client: "Client", kind: Kind, namespace: str, name: str) -> As
 
 
 async def until(
-    client: "Client", kind: Kind, namespace: str, name: str, holds: Callable[[ApiObject | None], bool]
-) -> ApiObject | None:
+    client: "Client", kind: Kind, namespace: str, name: str, holds: Callable[[UntypedObject | None], bool]
+) -> UntypedObject | None:
     """Waits until `holds` is true for the object, and returns it."""
     async for obj in changes(client, kind, namespace, name):
         if holds(obj):
@@ -41,7 +43,7 @@ async def until(
     raise NotFound(f'{kind.resource} "{name}" can no longer be watched', kind=kind.resource, name=name)
 
 
-async def gone(client: "Client", obj: ApiObject) -> None:
+async def gone(client: "Client", obj: UntypedObject) -> None:
     """Waits until the object with this uid is gone. A new one of the same name does not count."""
     kind = kind_of(obj)
     uid = obj.metadata.uid
@@ -63,7 +65,7 @@ async def follow(
     client: "Client",
     kind: Kind,
     namespace: str,
-    enough: Callable[[Mapping[str, ApiObject]], bool],
+    enough: Callable[[Mapping[str, UntypedObject]], bool],
     seconds: float | None,
     *,
     labels: str = "",
@@ -76,7 +78,7 @@ async def follow(
     backoff = Backoff(20, 500)
     async with asyncio.timeout(seconds):
         while True:
-            objects: dict[str, ApiObject] = {}
+            objects: dict[str, UntypedObject] = {}
             try:
                 async for event in client.watch(
                     kind, namespace, labels=labels, fields=fields, bookmarks=True

@@ -21,7 +21,15 @@ from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.controllers.plans import pods as podq
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.selections import Selections
-from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, REPLICA_SET, SERVICE, ApiObject, kind_of
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    POD,
+    REPLICA_SET,
+    SERVICE,
+    UntypedObject,
+    kind_of,
+)
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.pods.token_volume import for_agent
@@ -32,11 +40,11 @@ from orchestra.store.informer import BY_NODE, Informer, Informers
 _BY_STOPPING: Final = "stopping"
 
 
-def _stopping(endpoints: ApiObject) -> Iterable[str]:
+def _stopping(endpoints: UntypedObject) -> Iterable[str]:
     return sorted(stopping_uids(endpoints))
 
 
-def _owner(obj: ApiObject, owners: Informer) -> ApiObject | None:
+def _owner(obj: UntypedObject, owners: Informer) -> UntypedObject | None:
     """Returns an object's controller, if it is among `owners` and is not being deleted."""
     reference = controller_of(obj.metadata)
     if reference is None:
@@ -70,7 +78,7 @@ class Feed:
         self._rounds = rounds
         self._unsubscribe: list[Callable[[], None]] = []
         # By uid: the pods that are being deleted, until this master leads. It is None from then on.
-        self._found_stopping: dict[str, ApiObject] | None = {}
+        self._found_stopping: dict[str, UntypedObject] | None = {}
 
     def start(self) -> None:
         """Subscribes to the informers; objects that exist count as new."""
@@ -130,7 +138,7 @@ class Feed:
             snapshot[object_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
 
-    def _pod_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _pod_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         before = old.spec.nodeName if old is not None else ""
         after = new.spec.nodeName if new is not None else ""
         if not before and not after:
@@ -151,7 +159,7 @@ class Feed:
         elif new.metadata.HasField("deletionTimestamp") and after:
             self._pod_stopping(new, is_first_sight=old is None)
 
-    def _pod_stopping(self, pod: ApiObject, *, is_first_sight: bool) -> None:
+    def _pod_stopping(self, pod: UntypedObject, *, is_first_sight: bool) -> None:
         """Tells the report writer and the DrainNotifier that a pod is being deleted.
 
         `is_first_sight` means that the pod was already being deleted when this master began to lead.
@@ -165,7 +173,7 @@ class Feed:
             session.pod_reports.pod_stopping(pod)
         self._draining.pod_stopping(pod, until_deadline=is_first_sight, slice_due=slice_due)
 
-    def _pod_gone(self, pod: ApiObject) -> None:
+    def _pod_gone(self, pod: UntypedObject) -> None:
         if self._found_stopping:
             self._found_stopping.pop(pod.metadata.uid, None)
         self._draining.drains.pod_gone(pod.metadata.uid)
@@ -173,7 +181,7 @@ class Feed:
         if session is not None:
             session.pod_reports.pod_gone(pod.metadata.uid)
 
-    def _is_slice_due(self, pod: ApiObject) -> bool:
+    def _is_slice_due(self, pod: UntypedObject) -> bool:
         """Whether a slice has yet to list the pod as terminating, and may list it as ready before that.
 
         So it is when the pod is ready, a Service selects it, and no known slice lists it as terminating.
@@ -185,7 +193,7 @@ class Feed:
             return False
         return bool(self._selections.of(pod))
 
-    def _send_pod(self, node: str, pod: ApiObject, *, removed: bool = False) -> None:
+    def _send_pod(self, node: str, pod: UntypedObject, *, removed: bool = False) -> None:
         session = self._sessions.get(node)
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
@@ -194,7 +202,7 @@ class Feed:
                 object_key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
             )
 
-    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         # A pod has variables for the Services of its namespace, and for that of the masters.
         service = new or old
         assert service is not None
@@ -202,7 +210,7 @@ class Feed:
         name = service.metadata.name
         self._share(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
 
-    def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _slice_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         changed = new or old
         assert changed is not None
         service = next(iter(service_of(changed)), "")
@@ -224,7 +232,7 @@ class Feed:
         pods = (self.pods.get(target.namespace, target.name) for target in targets)
         return {pod.metadata.uid for pod in pods if pod is not None and self._is_replaced_at_once(pod)}
 
-    def _is_replaced_at_once(self, pod: ApiObject) -> bool:
+    def _is_replaced_at_once(self, pod: UntypedObject) -> bool:
         """Whether another pod takes a deleted pod's place, without waiting for it to end."""
         replica_set = _owner(pod, self._replica_sets)
         if replica_set is None:
@@ -235,7 +243,9 @@ class Feed:
         # In a rolling update, the replacement belongs to another ReplicaSet.
         return bool(deployment.spec.replicas)
 
-    def _share(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
+    def _share(
+        self, old: UntypedObject | None, new: UntypedObject | None, precedes: str | None = None
+    ) -> None:
         """Passes a change on to every agent. It goes by name, because agents keep these objects by name."""
         obj = new or old
         assert obj is not None
@@ -246,7 +256,7 @@ class Feed:
             self._rounds.put(key, order(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes)
 
 
-def _concerns_agent(old: ApiObject, new: ApiObject) -> bool:
+def _concerns_agent(old: UntypedObject, new: UntypedObject) -> bool:
     """Whether, with the same spec, more has changed than the status that the agent itself reported.
 
     When the master marks a pod's status as doubtful, the agent has to report it again.

@@ -55,7 +55,7 @@ from orchestra.control.agents.welcomes import Welcomes
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.sleep.use import ServiceUse
-from orchestra.objects.kinds import NODE, ApiObject
+from orchestra.objects.kinds import NODE, UntypedObject
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
@@ -382,7 +382,7 @@ class AgentHub:
             log.info("agent disconnected", node=node)
         session.end()
 
-    def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _node_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         """Ends the session of a deleted Node, so that its agent registers again."""
         if new is not None or old is None:
             return

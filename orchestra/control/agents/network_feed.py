@@ -10,7 +10,7 @@ from orchestra.base.versions import release_in
 from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.shared_table import ALL_PODS, ALWAYS
-from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_addresses
@@ -91,7 +91,7 @@ class NetworkFeed:
             session.why_no_cidrs = why
             session.outbox.push(_key(name), _entry(_network_of(node, why)))
 
-    def _cidr_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _cidr_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if (default := self._cidrs.get("", KUBERNETES)) is not None:
             ranges = ranges_of(default)
             network = agent.ClusterNetwork(

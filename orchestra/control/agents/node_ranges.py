@@ -13,7 +13,7 @@ from typing import Final
 from orchestra.aio.slices import sliced
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.node_ranges import TakenRanges, doubled, node_prefix
 from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, joined, ranges_of, split
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
@@ -70,7 +70,7 @@ class NodeRanges:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         name = (old if new is None else new).metadata.name
         was_old = name in self._old_agents
         self._old_agents.discard(name)
@@ -186,7 +186,7 @@ class NodeRanges:
     async def _widen(self, cluster: Network, wider: Network) -> str:
         """Replaces a pod range by a wider one and returns "", or returns what is in the way."""
 
-        def replace(live: ApiObject) -> None:
+        def replace(live: UntypedObject) -> None:
             blocks = (wider if each == cluster else each for each in ranges_of(live).pods)
             live.metadata.annotations[POD_CIDRS] = joined(blocks)
 

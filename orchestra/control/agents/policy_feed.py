@@ -17,7 +17,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.contract import Key, key_of
-from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD, ApiObject
+from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD, UntypedObject
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -131,7 +131,7 @@ class PolicyFeed:
             return False
         return old is None or not old.spec.nodeName or old.metadata.labels != new.metadata.labels
 
-    def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if self._needs is None:
             self._begin()
         self._changed_policies[key_of(new or old)] = None
@@ -232,7 +232,7 @@ class PolicyFeed:
 
         masters = api_servers(self._endpoints.get(*API_SERVICE))
 
-        def compile_one(policy: ApiObject) -> Compiled:
+        def compile_one(policy: UntypedObject) -> Compiled:
             return compile_policy(with_api_rules(policy, masters))
 
         policies, self._changed_policies = self._changed_policies, {}

@@ -6,7 +6,7 @@ from typing import Final
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, STORAGE_CLASS, ApiObject
+from orchestra.objects.kinds import NODE, STORAGE_CLASS, UntypedObject
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -66,13 +66,13 @@ class ResourceFeed:
             # The agent has to know of a resource before it gets a pod that asks for it.
             session.outbox.push_ahead(_KEY, self._order(session.node))
 
-    def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if new is None:
             self.space.forget(old.metadata.name)
         elif _extended(old) != _extended(new):
             self._send(self._sessions.get(new.metadata.name))
 
-    def _class_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _class_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

@@ -7,7 +7,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.controllers.sleep.use import ServiceUse
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.workloads.sleeping import is_waiting
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.informer import Informer
@@ -20,7 +20,7 @@ async def use_service(use: ServiceUse, slices: Informer, service: str) -> AsyncG
     """
     changed = asyncio.Event()
 
-    def slice_changed(old: ApiObject, new: ApiObject) -> None:
+    def slice_changed(old: UntypedObject, new: UntypedObject) -> None:
         if service in service_of(old if new is None else new):
             changed.set()
 

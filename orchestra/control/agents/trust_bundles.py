@@ -3,7 +3,7 @@
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE, ApiObject
+from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE, UntypedObject
 from orchestra.objects.pods import trust_bundles
 from orchestra.objects.pods.trust_bundles import certificates_in, config_name
 from orchestra.objects.selectors import selector_from
@@ -51,7 +51,7 @@ class TrustBundles:
             return {trust_bundles.PROBLEM: "the certificates are more than 1 MiB: select fewer bundles"}
         return {trust_bundles.CERTIFICATES: "".join(sorted(blocks))} if blocks else {}
 
-    def _chosen(self, wanted: core.ClusterTrustBundleProjection) -> list[ApiObject]:
+    def _chosen(self, wanted: core.ClusterTrustBundleProjection) -> list[UntypedObject]:
         if wanted.name:
             return list(filter(None, [self.informer.get("", wanted.name)]))
         selector = selector_from(wanted.labelSelector if wanted.HasField("labelSelector") else None)

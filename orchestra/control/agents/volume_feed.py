@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable
 
 from orchestra.control.agents.outbox import order
 from orchestra.control.agents.sessions import Sessions
-from orchestra.objects.kinds import PERSISTENT_VOLUME, ApiObject, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME, UntypedObject, kind_of
 from orchestra.objects.volumes import holders
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
 from orchestra.pb import core
@@ -37,18 +37,18 @@ class VolumeFeed:
             found += self._behind(key)
         return {_key(obj): order(obj) for obj in found}
 
-    def _behind(self, key: str) -> list[ApiObject]:
+    def _behind(self, key: str) -> list[UntypedObject]:
         claim = self._caches.claim(key)
         return [*self._caches.volumes_for(key), *([] if claim is None else [claim])]
 
-    def _audience(self, obj: ApiObject | None) -> set[str]:
+    def _audience(self, obj: UntypedObject | None) -> set[str]:
         if obj is None:
             return set()
         is_volume = kind_of(obj) is PERSISTENT_VOLUME
         pods = self._caches.pods_with(reservation_key(obj) if is_volume else claim_key(obj))
         return {pod.spec.nodeName for pod in pods}.union(holders(obj) if is_volume else ())
 
-    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         audience = self._audience(new)
         for node in sorted(self._audience(old) - audience):
             self._send(node, old, removed=True)
@@ -69,7 +69,7 @@ class VolumeFeed:
             for obj in self._behind(key):
                 self._send(node, obj, removed=node not in self._audience(obj))
 
-    def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
+    def _send(self, node: str, obj: UntypedObject, *, removed: bool) -> None:
         if (session := self._sessions.get(node)) is not None:
             session.outbox.push(_key(obj), order(obj, removed=removed))
 
@@ -81,6 +81,6 @@ def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
     return {(pod.spec.nodeName, key) for key in claim_keys(pod)}
 
 
-def _key(obj: ApiObject) -> Hashable:
+def _key(obj: UntypedObject) -> Hashable:
     """Returns the key of an object's order. It goes by name, because agents keep the objects by name."""
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

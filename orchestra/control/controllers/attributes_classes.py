@@ -8,7 +8,7 @@ from orchestra.objects.kinds import (
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
     VOLUME_ATTRIBUTES_CLASS,
-    ApiObject,
+    UntypedObject,
 )
 from orchestra.objects.volumes import ATTRIBUTES_PROTECTION
 
@@ -30,10 +30,10 @@ class AttributesClassesReconciler:
         """Every class."""
         return [each.metadata.name for each in self._classes.list()]
 
-    def _class_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _class_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self.queue.add((old if new is None else new).metadata.name)
 
-    def _user_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _user_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if old is not None and old.spec.volumeAttributesClassName:
             self.queue.add(old.spec.volumeAttributesClassName)
 

@@ -14,7 +14,7 @@ from orchestra.control.controllers.contract import (
 from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.writes import unless_gone
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, kind_of
+from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, UntypedObject, kind_of
 from orchestra.objects.policies import budgets
 from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
@@ -46,12 +46,12 @@ class BudgetsReconciler:
         """Every budget."""
         return [key_of(budget) for budget in self._budgets.list()]
 
-    def _budget_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _budget_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         key = key_of(old if new is None else new)
         self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
         self.queue.add(key)
 
-    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
             for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(new or old)[0])):
                 self.queue.add(key_of(budget))
@@ -83,7 +83,7 @@ class BudgetsReconciler:
         return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(selected)))
 
 
-def _counted(owner: ApiObject) -> object:
+def _counted(owner: UntypedObject) -> object:
     if not kind_of(owner).is_built_in:
         return owner.metadata.generation
     return owner.spec.replicas, budgets.scalable_controller(owner)

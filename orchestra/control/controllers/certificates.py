@@ -11,7 +11,7 @@ from orchestra.control.controllers.contract import DONE, ControllerContext, Outc
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
 from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, UntypedObject
 from orchestra.objects.pods.token_volume import ROOT_CA
 from orchestra.objects.strategies import certificate_signing_request as requests
 from orchestra.objects.times import ns_of
@@ -67,7 +67,7 @@ class SigningReconciler:
         """Every request."""
         return [request.metadata.name for request in self._requests.list()]
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self.queue.add((old if new is None else new).metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:
@@ -86,7 +86,7 @@ class SigningReconciler:
             await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
         return until(ends_ns, now_ns)
 
-    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> ApiObject:
+    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> UntypedObject:
         answered = copy_of(request)
         try:
             answered.status.certificate = await self._authority.sign(request)
@@ -131,7 +131,7 @@ class RootCaReconciler:
         for key in self.all_keys():
             self.queue.add(key)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         metadata = (old if new is None else new).metadata
         if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
             self.queue.add(metadata.namespace or metadata.name)

@@ -23,7 +23,7 @@ from orchestra.objects.definition_status import (
     holds,
     set_condition,
 )
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject, kind_of
 from orchestra.store.objects.authors import EXEMPT, writing_as
 
 _BY_NAME: Final = "name"
@@ -43,7 +43,7 @@ _NEVER_ESTABLISHED: Final = Condition(
 )
 
 
-def _conflicting_in(definition: ApiObject) -> list[str]:
+def _conflicting_in(definition: UntypedObject) -> list[str]:
     is_refused = bool(definition.status.conditions) and not holds(definition, NAMES_ACCEPTED)
     return [definition.spec.group] * is_refused
 
@@ -68,7 +68,7 @@ class DefinitionsReconciler:
         found = sorted(self._definitions.list(), key=lambda each: each.metadata.creationTimestamp.seconds)
         return [each.metadata.name for each in found]
 
-    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is not None:
             self.queue.add(new.metadata.name)
         if old is not None and (new is None or not set(claims_of(old)) <= set(claims_of(new))):
@@ -86,7 +86,7 @@ class DefinitionsReconciler:
                 return DONE
             definition, status = due
 
-            def change(live: ApiObject) -> None:
+            def change(live: UntypedObject) -> None:
                 if live.metadata.resourceVersion != definition.metadata.resourceVersion:
                     raise Conflict(f'the CustomResourceDefinition "{key}" has changed since it was read')
                 live.status.CopyFrom(status)
@@ -94,7 +94,7 @@ class DefinitionsReconciler:
             await self._objects.mutate(CUSTOM_RESOURCE_DEFINITION, "", key, change, subresource="status")
         return DONE
 
-    def _due(self, name: str) -> tuple[ApiObject, ApiObject] | None:
+    def _due(self, name: str) -> tuple[UntypedObject, UntypedObject] | None:
         """A cached definition and its next status, None if it needs no other."""
         if (definition := self._definitions.get("", name)) is None:
             return None
@@ -128,14 +128,14 @@ class CleanupReconciler:
         """Every definition that waits for its objects."""
         return [each.metadata.name for each in self._definitions.list() if _is_ending(each)]
 
-    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is not None and _is_ending(new):
             if not _is_ending(old):
                 self.queue.add(new.metadata.name)
         elif old is not None:
             self._empty_since.pop(old.metadata.name, None)
 
-    def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _object_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is None and _is_ending(self._definitions.get("", name := kind_of(old).resource)):
             self.queue.add(name)
 
@@ -164,7 +164,7 @@ class CleanupReconciler:
     async def _has_objects(self, kind: Kind) -> bool:
         return bool((await self._objects.list_encoded(kind, limit=1)).items)
 
-    async def _delete_objects(self, definition: ApiObject, kind: Kind) -> bool:
+    async def _delete_objects(self, definition: UntypedObject, kind: Kind) -> bool:
         """Returns whether all are gone."""
         try:
             # As in Kubernetes. The operator behind a webhook is often uninstalled before its definitions.
@@ -179,8 +179,8 @@ class CleanupReconciler:
         await self._report(definition, _IN_PROGRESS)
         return False
 
-    async def _report(self, definition: ApiObject, condition: Condition) -> None:
-        def change(live: ApiObject) -> bool:
+    async def _report(self, definition: UntypedObject, condition: Condition) -> None:
+        def change(live: UntypedObject) -> bool:
             before = copy_of(live.status)
             set_condition(live, condition, self._clock.wall_ns())
             return bool(live.status != before)
@@ -195,7 +195,7 @@ class CleanupReconciler:
             )
 
 
-def _is_ending(definition: ApiObject | None) -> bool:
+def _is_ending(definition: UntypedObject | None) -> bool:
     return (
         definition is not None
         and definition.metadata.HasField("deletionTimestamp")

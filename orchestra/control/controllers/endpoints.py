@@ -38,7 +38,7 @@ from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.sleep.sleepers import Sleepers
 from orchestra.control.controllers.slow_lane import SlowLane
 from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
-from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, ApiObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, UntypedObject
 from orchestra.objects.pods.network import ZONE_LABEL
 from orchestra.objects.selectors import NOTHING, selector_from_map
 from orchestra.pb import core, discovery
@@ -144,7 +144,7 @@ class EndpointsReconciler:
         self._lane.leave(key)
         self.queue.add(key)
 
-    def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         key = key_of(old if new is None else new)
         selects = new is not None and keeps_slices(new)
         self._selectors.set(key, selector_from_map(new.spec.selector) if selects else NOTHING)
@@ -181,7 +181,7 @@ class EndpointsReconciler:
         if progress is not None:
             progress.changed[uid], progress.patience_ns = pod, min(progress.patience_ns, patience_ns)
 
-    def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         name = (old if new is None else new).metadata.name
         before = self._zones.pop(name, "")
         zone = "" if new is None else new.metadata.labels.get(ZONE_LABEL, "")

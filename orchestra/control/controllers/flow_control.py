@@ -11,7 +11,7 @@ from orchestra.base.errors import AlreadyExists, Conflict, NotFound, Preconditio
 from orchestra.control.controllers.contract import ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans.flow_control import is_outdated_default, revised, with_dangling
 from orchestra.control.controllers.writes import OwnWrites, all_of
-from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, ApiObject
+from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
 from orchestra.store.informer import Informer
 
@@ -43,7 +43,7 @@ class FlowControlReconciler:
             await all_of(partial(self._keep, cache, defaults, name) for name in names)
         return Outcome(cooldown_ns=cooldown_for(len(schemas) + len(levels)))
 
-    async def _keep(self, cache: Informer, defaults: Mapping[str, ApiObject], name: str) -> None:
+    async def _keep(self, cache: Informer, defaults: Mapping[str, UntypedObject], name: str) -> None:
         stored = cache.get("", name)
         default = defaults.get(name)
         # The cache is behind. The change that it has missed queues the key again.

@@ -18,7 +18,7 @@ from orchestra.control.controllers.plans.endpoints import (
 )
 from orchestra.control.controllers.slow_lane import SlowLane
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
-from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, ApiObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, UntypedObject
 from orchestra.pb import core, discovery
 
 # Each change rewrites all addresses of an Endpoints object, so its cooldown is this many times that of the
@@ -58,7 +58,7 @@ class MirroringReconciler:
         """Returns every Service and Endpoints. The garbage collector deletes mirrors that have neither."""
         return [key_of(obj) for obj in (*self._services.list(), *self._endpoints.list())]
 
-    def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _slice_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         for found in (old, new):
             if found is not None and (is_managed(found) or _is_mirror(found)):
                 self.queue.add((found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")))
@@ -98,7 +98,11 @@ class MirroringReconciler:
         return Outcome(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
 
     async def _mirror(
-        self, key: Key, service: core.Service | None, found: core.Endpoints | None, slices: list[ApiObject]
+        self,
+        key: Key,
+        service: core.Service | None,
+        found: core.Endpoints | None,
+        slices: list[UntypedObject],
     ) -> None:
         wanted = []
         if found is not None and mirroring.is_mirrored(service, found):

@@ -23,7 +23,7 @@ from orchestra.control.controllers.plans.pod_garbage import (
 )
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.control.controllers.writes import all_of, delete_options, note_disruption, unless_gone
-from orchestra.objects.kinds import NODE, POD, ApiObject
+from orchestra.objects.kinds import NODE, POD, UntypedObject
 from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
@@ -73,7 +73,7 @@ class PodGarbageCollector:
         if self._is_suspect(new):
             self.queue.add(key_of(new))
 
-    def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _node_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if new is None and old is not None:
             for pod in self._pods.by_index(BY_NODE, old.metadata.name):
                 # The node may have had a lease since it was last deleted.

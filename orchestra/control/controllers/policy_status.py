@@ -8,7 +8,7 @@ from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.writes import OwnWrites
-from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY, ApiObject
+from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY, UntypedObject
 
 
 class PolicyStatusReconciler:
@@ -22,7 +22,7 @@ class PolicyStatusReconciler:
         self.informers = (self._policies,)
         self._policies.subscribe(self._changed)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self.queue.add((old if new is None else new).metadata.name)
 
     def all_keys(self) -> list[str]:

@@ -8,7 +8,7 @@ from orchestra.base.errors import AlreadyExists, Conflict, NotFound
 from orchestra.control.controllers.contract import ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans.roles import plan, plan_in_namespace
 from orchestra.control.controllers.writes import all_of
-from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ApiObject
+from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, UntypedObject
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
 # The only key: any role may be part of any other.
@@ -25,7 +25,7 @@ class RolesReconciler:
         for informer in self.informers:
             informer.subscribe(self._changed)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if (old if new is None else new).metadata.namespace in ("", SYSTEM_NAMESPACE):
             self.queue.add(_ALL)
 
@@ -40,7 +40,7 @@ class RolesReconciler:
         await all_of([partial(self._write, obj) for obj in planned])
         return Outcome(cooldown_ns=cooldown_for(len(roles)))
 
-    async def _write(self, obj: ApiObject) -> None:
+    async def _write(self, obj: UntypedObject) -> None:
         write = self._objects.update if obj.metadata.resourceVersion else self._objects.create
         # The cache is behind. The change that it has missed queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound):

@@ -8,7 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.objects import volumes
-from orchestra.objects.kinds import STORAGE_CLASS, ApiObject
+from orchestra.objects.kinds import STORAGE_CLASS, UntypedObject
 from orchestra.objects.volumes.copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
 from orchestra.objects.volumes.matching import default_class
 from orchestra.pb import meta, storage
@@ -34,7 +34,7 @@ class StorageClassesReconciler:
         """The built-in classes."""
         return list(BUILT_IN)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if new is None and old.metadata.name in BUILT_IN:
             self.queue.add(old.metadata.name)
 

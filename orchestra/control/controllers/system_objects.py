@@ -7,12 +7,12 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
-from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, kind_of
+from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, UntypedObject, kind_of
 from orchestra.objects.pods import priorities
 from orchestra.pb import core, meta
 from orchestra.store.objects.admission.namespaces import PUBLIC
 
-_OBJECTS: Final[dict[str, ApiObject]] = {
+_OBJECTS: Final[dict[str, UntypedObject]] = {
     **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},
     **priorities.SYSTEM,
 }
@@ -33,7 +33,7 @@ class SystemObjectsReconciler:
         """Every such object."""
         return list(_OBJECTS)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if new is None and old.metadata.name in _OBJECTS:
             self.queue.add(old.metadata.name)
 

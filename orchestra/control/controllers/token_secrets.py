@@ -11,7 +11,7 @@ from orchestra.control.controllers.certificates import Authority
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT, ApiObject
+from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT, UntypedObject
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, ACCOUNT_UID, TOKEN_TYPE
 from orchestra.pb import core
 from orchestra.security.pki.web_tokens import claimed_secret
@@ -23,7 +23,7 @@ _BY_ACCOUNT: Final = "token-account"
 Key = tuple[str, str]
 
 
-def _accounts_of(secret: ApiObject) -> list[str]:
+def _accounts_of(secret: UntypedObject) -> list[str]:
     metadata = secret.metadata
     return (
         [f"{metadata.namespace}/{metadata.annotations.get(ACCOUNT_NAME)}"]
@@ -56,12 +56,12 @@ class TokenSecretsReconciler:
         for key in self.all_keys():
             self.queue.add(key)
 
-    def _secret_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _secret_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         secret = old if new is None else new
         if secret.type == TOKEN_TYPE:
             self.queue.add((secret.metadata.namespace, secret.metadata.name))
 
-    def _account_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _account_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         metadata = (old if new is None else new).metadata
         for secret in self._secrets.by_index(_BY_ACCOUNT, f"{metadata.namespace}/{metadata.name}"):
             self.queue.add((metadata.namespace, secret.metadata.name))
@@ -92,7 +92,7 @@ class TokenSecretsReconciler:
 
     async def _filled(
         self, secret: core.Secret, account: core.ServiceAccount, authorities: bytes
-    ) -> ApiObject:
+    ) -> UntypedObject:
         filled = copy_of(secret)
         annotations = filled.metadata.annotations
         data = filled.data

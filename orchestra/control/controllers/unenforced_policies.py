@@ -6,7 +6,7 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
-from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, ApiObject
+from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, UntypedObject
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, why_no_policies
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
@@ -41,7 +41,7 @@ class UnenforcedPoliciesReconciler:
         """The nodes that cannot enforce policies, if there are policies."""
         return list(self._unable) if self._policies else []
 
-    def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         name = (old if new is None else new).metadata.name
         why = why_no_policies(new) if new is not None and is_ready(new) else ""
         if not why:
@@ -52,7 +52,7 @@ class UnenforcedPoliciesReconciler:
             if self._policies:
                 self.queue.add(name)
 
-    def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         self._selections.policy_changed(old, new)
         for name in self._unable:
             self.queue.add(name)

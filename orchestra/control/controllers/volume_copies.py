@@ -15,7 +15,7 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.volume_sights import Memory, VolumeSights, WhyUnplaced
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects import volumes
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING
@@ -81,7 +81,7 @@ class VolumeCopiesReconciler:
                 self.queue.add(name + _STANDING_KEY)
                 memory.changed.set()
 
-    def _volume_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _volume_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self._wake((new or old).metadata.name)
         if old is not None and COPIES in (new or old).metadata.annotations:
             others = (*self._sights.linked(old)[1], *(self._sights.linked(new)[1] if new else ()))

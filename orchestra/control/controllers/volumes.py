@@ -8,7 +8,7 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.plans.reclaiming import Step, plan_volume
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject, Kind
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind, UntypedObject
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
 from orchestra.pb import core, storage
 from orchestra.store.volume_caches import VolumeCaches
@@ -39,7 +39,7 @@ class VolumesReconciler:
         """Every claim and every volume."""
         return [key_of(each) for each in (*self._caches.claims.list(), *self._caches.volumes.list())]
 
-    def _add(self, objects: list[ApiObject]) -> None:
+    def _add(self, objects: list[UntypedObject]) -> None:
         for obj in objects:
             self.queue.add(key_of(obj))
 
@@ -55,11 +55,11 @@ class VolumesReconciler:
         for key in sorted(_open_claims(old) ^ _open_claims(new)):
             self.queue.add(key)
 
-    def _claim_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _claim_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         claim = old if new is None else new
         self._add([claim, *self._caches.volumes_for(claim_key(claim))])
 
-    def _volume_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _volume_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         volume = old if new is None else new
         self._add([volume, *self._caches.claims_for(volume.metadata.name)])
         if volume.spec.claimRef.name:
@@ -130,7 +130,7 @@ class VolumesReconciler:
             claim = await self._stored(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
         return claim if claim is not None and claim.metadata.uid == reference.uid else None
 
-    async def _stored(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+    async def _stored(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
         """Asks the store before an object counts as gone: the cache may lag behind."""
         try:
             return await self._objects.get(kind, namespace, name)

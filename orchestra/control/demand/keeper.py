@@ -23,7 +23,7 @@ from orchestra.control.demand.shapes import SHAPE_LABEL, Shape, shape_name
 from orchestra.control.scheduling.claims import PodClaims
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, ApiObject, name_of
+from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, UntypedObject, name_of
 from orchestra.pb import core, meta
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
@@ -88,7 +88,7 @@ class NodeKeeper:
         self._informers = context.informers
         self._changed = asyncio.Event()
         self._run: _Run | None = None
-        self._book: ApiObject | None = None
+        self._book: UntypedObject | None = None
         self._unneeded_since_ns: dict[str, int] = {}
         # The last reason that each pod and node was told, by uid, so that it is not written again.
         self._told: dict[str, str] = {}
@@ -368,10 +368,10 @@ class NodeKeeper:
 
     def _explain(self, plan: Plan) -> None:
         """Tells pods why they get no node, and nodes why they stay, whenever the reason is a new one."""
-        reasons: list[tuple[ApiObject, str, str]] = [
+        reasons: list[tuple[UntypedObject, str, str]] = [
             (pod, "NotTriggerScaleUp", f"No node is ordered for the pod: {why}") for pod, why in plan.unhelped
         ]
-        kept: list[tuple[ApiObject, str, str]] = [
+        kept: list[tuple[UntypedObject, str, str]] = [
             (self._planned[name], "ScaleDownBlocked", f"The node stays: {why}")
             for name, why in plan.kept.items()
         ]

@@ -13,7 +13,7 @@ from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, shape_of
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, name_of
+from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -44,7 +44,7 @@ class Cluster:
     is_master: Callable[[core.Node], bool] = lambda node: False
     daemon_sets: Sequence[apps.DaemonSet] = ()
     # ReplicaSets, ReplicationControllers and StatefulSets, by uid.
-    owners: Mapping[str, ApiObject] = field(default_factory=dict)
+    owners: Mapping[str, UntypedObject] = field(default_factory=dict)
     budgets: Sequence[policy.PodDisruptionBudget] = ()
     volumes: Sequence[storage.PersistentVolume] = ()
     namespaces: Sequence[core.Namespace] = ()

@@ -9,7 +9,7 @@ from orchestra.control.insight.addresses import addresses_for
 from orchestra.control.insight.census import Census, Group, PodRow
 from orchestra.control.insight.refs import Name
 from orchestra.objects import kinds, volumes
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.workloads.controller_revisions import hash_of, in_order
@@ -92,7 +92,7 @@ def fill_application(census: Census, name: Name, group: Group, card: pb.Card) ->
     card.gateway_urls.extend(group.addresses.of_gateways)
 
 
-def _pod_labels(census: Census, workload: ApiObject | None, group: Group) -> Mapping[str, str]:
+def _pod_labels(census: Census, workload: UntypedObject | None, group: Group) -> Mapping[str, str]:
     if workload is not None:
         spec = workload.spec.jobTemplate.spec if kind_of(workload) is kinds.CRON_JOB else workload.spec
         return dict(spec.template.metadata.labels)
@@ -100,7 +100,7 @@ def _pod_labels(census: Census, workload: ApiObject | None, group: Group) -> Map
     return {} if pod is None else dict(pod.metadata.labels)
 
 
-def _wanted_revision(census: Census, obj: ApiObject) -> str:
+def _wanted_revision(census: Census, obj: UntypedObject) -> str:
     """Returns the label's value of the pods that have a workload's present template, or "" if none tells."""
     kind = kind_of(obj)
     uid = obj.metadata.uid

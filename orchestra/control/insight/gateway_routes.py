@@ -8,7 +8,7 @@ from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.facts import GATEWAY, HTTP_ROUTE
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.objects.codec.content import content_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.exposing import Route
 from orchestra.store.informer import Informer, Key
 from orchestra.store.objects import ObjectStore
@@ -98,7 +98,7 @@ class GatewayRoutes:
         self.synced.set()
         await asyncio.Event().wait()
 
-    def _gateway_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _gateway_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         its = (old if new is None else new).metadata
         before = self._gateways.pop((its.namespace, its.name), None)
         if new is not None:
@@ -106,7 +106,7 @@ class GatewayRoutes:
         if before != self._gateways.get((its.namespace, its.name)):
             self._changed("")
 
-    def _route_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _route_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         its = (old if new is None else new).metadata
         self._changed(its.namespace)
         routes = self._routes.setdefault(its.namespace, {})

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from orchestra.objects import kinds
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
@@ -18,7 +18,7 @@ WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
 _MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
 
 # Returns a cached object by its kind, namespace and name, or None.
-Find = Callable[[Kind, str, str], ApiObject | None]
+Find = Callable[[Kind, str, str], UntypedObject | None]
 
 
 class Name(NamedTuple):
@@ -30,7 +30,7 @@ class Name(NamedTuple):
     group: str = ""
 
     @classmethod
-    def of(cls, obj: ApiObject) -> "Name":
+    def of(cls, obj: UntypedObject) -> "Name":
         kind = kind_of(obj)
         return cls(obj.metadata.namespace, obj.metadata.name, kind.kind, kind.group)
 
@@ -53,7 +53,7 @@ class Name(NamedTuple):
         return WORKLOAD_NAMED.get((self.group, self.kind))
 
 
-def controller_of(obj: ApiObject) -> Name | None:
+def controller_of(obj: UntypedObject) -> Name | None:
     """Returns the object's controller. A static pod has none, although its node owns it."""
     for each in obj.metadata.ownerReferences:
         if each.controller and each.kind != kinds.NODE.kind:
@@ -84,7 +84,7 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
     return application_of(owner, find)
 
 
-def maker_of(workload: ApiObject) -> Name | None:
+def maker_of(workload: UntypedObject) -> Name | None:
     """Returns the workload that has made this one, if a built-in one has."""
     maker = _MAKERS.get(kind_of(workload))
     owner = controller_of(workload)

@@ -8,7 +8,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import kinds, volumes
 from orchestra.objects.findings.volumes import volume_findings
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.pods.readiness import is_doubted, is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -76,7 +76,7 @@ def unready_since_ns(pod: core.Pod) -> int:
     return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
 
 
-def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
+def of_workload(obj: UntypedObject, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
     """Judges a workload. `pods` counts its pods by their states, and `made` has a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
@@ -106,7 +106,7 @@ def of_workload(obj: ApiObject, pods: Mapping[int, int], made: Sequence[batch.Jo
     return Verdict(BUSY, counted if updated is None else f"{updated} of {progress.wanted} updated")
 
 
-def updated_pods(obj: ApiObject) -> int | None:
+def updated_pods(obj: UntypedObject) -> int | None:
     """Returns how many pods have the workload's present template, or None if no pod has another."""
     kind = kind_of(obj)
     status = obj.status
@@ -121,7 +121,7 @@ def updated_pods(obj: ApiObject) -> int | None:
     return int(updated) if updated < pods else None
 
 
-def refusal_of(obj: ApiObject) -> str:
+def refusal_of(obj: UntypedObject) -> str:
     """Returns the message of a condition by which a workload's controller has given up or is refused."""
     for each in obj.status.conditions:
         if (each.type, each.status) == (

@@ -17,7 +17,7 @@ from orchestra.control.scheduling.nodes import NodeView
 from orchestra.control.scheduling.plugins.spreading import SKEWED, siblings, spreads_by_zone, tallies_of
 from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, shape_of
 from orchestra.control.scheduling.view import ClusterView
-from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, ApiObject, name_of
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, UntypedObject, name_of
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import selected
@@ -40,7 +40,7 @@ class Move:
     """The planned eviction of one pod, whose replacement is expected on a better node."""
 
     pod: core.Pod
-    owner: ApiObject
+    owner: UntypedObject
     # The nodes among which the scheduler will choose. Each is better than the pod's present node.
     targets: Sequence[str]
     # How many pods of the workload are on the targets before the move.
@@ -61,7 +61,7 @@ def rebooting(nodes: Iterable[core.Node]) -> str:
 def moves(
     nodes: Iterable[core.Node],
     pods: Iterable[core.Pod],
-    owners: Iterable[ApiObject],
+    owners: Iterable[UntypedObject],
     budgets: Iterable[policy.PodDisruptionBudget],
     is_steady: Callable[[str], bool] = lambda node: True,
     policies: Iterable[networking.NetworkPolicy] = (),
@@ -118,7 +118,7 @@ def _stays(pod: core.Pod) -> bool:
 
 def _sweep(
     view: ClusterView,
-    candidates: Sequence[tuple[ApiObject, list[bytes]]],
+    candidates: Sequence[tuple[UntypedObject, list[bytes]]],
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
     cycle = Cycle(view)
@@ -181,7 +181,7 @@ def _is_better(new: _Standing, old: _Standing) -> bool:
     return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
 
 
-def _best_move(cycle: Cycle, owner: ApiObject, pods: Sequence[core.Pod]) -> Move | None:
+def _best_move(cycle: Cycle, owner: UntypedObject, pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
@@ -196,7 +196,7 @@ def _best_move(cycle: Cycle, owner: ApiObject, pods: Sequence[core.Pod]) -> Move
     return None
 
 
-def _move_from(cycle: Cycle, owner: ApiObject, pod: core.Pod, shape: PodShape) -> Move | None:
+def _move_from(cycle: Cycle, owner: UntypedObject, pod: core.Pod, shape: PodShape) -> Move | None:
     view = cycle.view
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]

@@ -29,8 +29,8 @@ from orchestra.objects.kinds import (
     NETWORK_POLICY,
     NODE,
     POD,
-    ApiObject,
     Kind,
+    UntypedObject,
     name_of,
 )
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -113,13 +113,15 @@ class Scheduler:
         if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
             self._queue.retry(name_of(new))
 
-    def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         self.selections.policy_changed(old, new)
         if old is not None:
             self._queue.retry_parked(self._clock.monotonic_ns())
             self._wake.set()
 
-    def _storage_changed(self, key_of: Callable[[ApiObject], str], old: ApiObject, new: ApiObject) -> None:
+    def _storage_changed(
+        self, key_of: Callable[[UntypedObject], str], old: UntypedObject, new: UntypedObject
+    ) -> None:
         self._retry_users(key_of(old if new is None else new))
 
     def _retry_users(self, key: str) -> None:
@@ -129,7 +131,7 @@ class Scheduler:
                 self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
                 self._wake.set()
 
-    def _changed(self, kind: Kind, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _changed(self, kind: Kind, old: UntypedObject | None, new: UntypedObject | None) -> None:
         self._ledger.changed(kind, old if new is None else new)
 
     async def follow(self) -> None:

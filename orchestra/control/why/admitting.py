@@ -8,7 +8,7 @@ from orchestra.objects import kinds
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.pods import priorities, runtime_classes, tolerations
 from orchestra.objects.policies import limit_ranges
 from orchestra.pb import core, meta
@@ -24,7 +24,7 @@ def is_denied(error: ApiError) -> bool:
     return isinstance(error, Forbidden) and '" cannot ' in error.message
 
 
-def checked_here(obj: ApiObject) -> ApiObject:
+def checked_here(obj: UntypedObject) -> UntypedObject:
     """Returns a new object with its defaults, without asking a master. Raises: Invalid."""
     made = prepare_create(with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx")
     if violations := validate_create(made):

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, Kind, UntypedObject, kind_of
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class ListedStorage(VolumeCaches):
     """The Storage of a Model. It also has the claims that are only drafted."""
 
-    def __init__(self, objects: Sequence[ApiObject]) -> None:
+    def __init__(self, objects: Sequence[UntypedObject]) -> None:
         self.space = Space(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
         super().__init__(cast("Informers", self))
@@ -121,7 +121,7 @@ class ListedStorage(VolumeCaches):
 
     @contextmanager
     def _changed(
-        self, obj: ApiObject, edit: Callable[[ApiObject], None] = lambda obj: None
+        self, obj: UntypedObject, edit: Callable[[UntypedObject], None] = lambda obj: None
     ) -> Iterator[None]:
         listed = self.of(kind_of(obj))
         changed = copy_of(obj)
@@ -136,5 +136,5 @@ class ListedStorage(VolumeCaches):
             self.space.changed(changed, before)
 
 
-def _key(obj: ApiObject) -> Key:
+def _key(obj: UntypedObject) -> Key:
     return obj.metadata.namespace, obj.metadata.name

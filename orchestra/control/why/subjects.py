@@ -17,7 +17,7 @@ from orchestra.control.why.admitting import admitted
 from orchestra.control.why.reading import Reading
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.pods.placement import pin
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names
@@ -44,7 +44,7 @@ class Subjects:
         self._reading = reading
         self._may_write = may_write
 
-    async def of(self, obj: ApiObject, file: str = "") -> Subject:
+    async def of(self, obj: UntypedObject, file: str = "") -> Subject:
         """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
@@ -91,7 +91,7 @@ class Subjects:
                 return subject
         return _with_pods(Subject(pod), [pod])
 
-    async def _of_workload(self, obj: ApiObject) -> Subject:
+    async def _of_workload(self, obj: UntypedObject) -> Subject:
         kind = kind_of(obj)
         if kind is kinds.DEPLOYMENT:
             return await self._of_deployment(obj)
@@ -103,14 +103,14 @@ class Subjects:
         wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
         return await self._replicated(Subject(obj), owner, wanted)
 
-    async def _owned(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
+    async def _owned(self, owners: Sequence[UntypedObject], namespace: str) -> list[core.Pod]:
         """Returns the active pods of some controllers, the youngest first, as they would be deleted."""
         uids = {each.metadata.uid for each in owners}
         pods = await self._reading.pods(namespace)
         found = [pod for pod in pods if (owner := owner_of(pod)) and owner.uid in uids and is_active(pod)]
         return sorted(found, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
 
-    async def _replicated(self, subject: Subject, owner: ApiObject, wanted: int) -> Subject:
+    async def _replicated(self, subject: Subject, owner: UntypedObject, wanted: int) -> Subject:
         pods = await self._owned([owner], owner.metadata.namespace)
         if not wanted and not pods:
             self._reading.note(
@@ -124,7 +124,7 @@ class Subjects:
             drafts[-1].metadata.name = f"{subject.source.metadata.name}-new-{number}"
         return await self._completed(_with_pods(subject, pods), drafts)
 
-    def _limited(self, numbers: Iterable[int], source: ApiObject) -> list[int]:
+    def _limited(self, numbers: Iterable[int], source: UntypedObject) -> list[int]:
         """Returns the numbers of as many missing pods as are drafted."""
         has_templates = kind_of(source) is kinds.STATEFUL_SET and source.spec.volumeClaimTemplates
         has_claims = has_templates or claim_names(core.Pod(spec=spec_of(source)))
@@ -149,7 +149,7 @@ class Subjects:
             self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
         return await self._replicated(subject, new, obj.spec.replicas)
 
-    async def _by_revision(self, obj: ApiObject, subject: Subject) -> tuple[Subject, str]:
+    async def _by_revision(self, obj: UntypedObject, subject: Subject) -> tuple[Subject, str]:
         """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
         pods = await self._owned([obj], obj.metadata.namespace)
         revision = "new"

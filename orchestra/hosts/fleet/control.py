@@ -17,7 +17,7 @@ from orchestra.hosts.fleet.remote import Remote, until
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
-from orchestra.objects.kinds import ApiObject, name_of
+from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.objects.pods.readiness import is_ready
 
 # sshd allows ten sessions on a connection, and a small master has little memory to spare.
@@ -30,7 +30,7 @@ class Other(NamedTuple):
     """A machine of the cluster that the fleet's inventory does not name."""
 
     member: Member | None
-    node: ApiObject
+    node: UntypedObject
 
     @property
     def address(self) -> str:
@@ -77,12 +77,12 @@ class Control:
                     return found.out
         raise OrchestraError(why)
 
-    async def objects(self, *words: str) -> list[ApiObject]:
+    async def objects(self, *words: str) -> list[UntypedObject]:
         """Returns the objects that `orchestra get` lists for these arguments."""
         items = json.loads(await self.ask("get", *words, "-o", "json"))["items"]
         return [from_manifest(item, strict=False)[0] for item in items]
 
-    async def node(self, name: str) -> ApiObject:
+    async def node(self, name: str) -> UntypedObject:
         """Returns the node of this name, or None if there is none."""
         return next(iter(await self.objects("nodes", f"--field-selector=metadata.name={name}")), None)
 

@@ -13,7 +13,7 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
     NODE,
-    ApiObject,
+    UntypedObject,
 )
 from orchestra.objects.pods.readiness import is_ready
 
@@ -28,7 +28,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
     """Waits until the nodes of all agents are Ready. It raises OrchestraError after READY_SECONDS."""
     wanted = len(cluster.agents)
 
-    def ready(nodes: Mapping[str, ApiObject]) -> bool:
+    def ready(nodes: Mapping[str, UntypedObject]) -> bool:
         count = sum(is_ready(node) for node in nodes.values())
         show(f"{count} of {wanted} nodes are Ready")
         return count >= wanted
@@ -45,7 +45,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
         ) from None
 
 
-async def serving_nodes(client: "Client", cluster: LocalCluster, service: ApiObject) -> list[str]:
+async def serving_nodes(client: "Client", cluster: LocalCluster, service: UntypedObject) -> list[str]:
     """Returns the names of the nodes that answer on a Service's node ports."""
     if service.spec.externalTrafficPolicy != "Local":
         return list(cluster.agents)
@@ -58,7 +58,7 @@ async def serving_nodes(client: "Client", cluster: LocalCluster, service: ApiObj
 
 
 async def wait_for_node_ports(
-    cluster: LocalCluster, service: ApiObject, nodes: Sequence[str] | None = None
+    cluster: LocalCluster, service: UntypedObject, nodes: Sequence[str] | None = None
 ) -> list[tuple[str, int]]:
     """Waits until nodes, by default all, accept connections on a Service's TCP node ports.
 

@@ -8,7 +8,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.client.waiting.readiness import Show, wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_node_ports
-from orchestra.objects.kinds import JOB, SERVICE, ApiObject, kind_of
+from orchestra.objects.kinds import JOB, SERVICE, UntypedObject, kind_of
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -34,8 +34,8 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
 
 
 async def deploy(
-    client: "Client", cluster: LocalCluster, objects: Sequence[ApiObject], show: Show, say: Show
-) -> list[ApiObject]:
+    client: "Client", cluster: LocalCluster, objects: Sequence[UntypedObject], show: Show, say: Show
+) -> list[UntypedObject]:
     """Applies the objects, and waits until each is ready and each Service answers on its nodes.
 
     `show` gets lines of progress, and `say` gets lines that should stay. It returns the Services.

@@ -24,7 +24,7 @@ from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image
 from orchestra.images.oci.references import Reference
 from orchestra.images.workplace import workplace
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import POD, UntypedObject
 from orchestra.objects.manifests import load_documents
 
 # An editor saves in several steps.
@@ -114,7 +114,7 @@ class WatchedFolder:
             if self._outputs:
                 await asyncio.wait(self._outputs.values())
 
-    async def _announce(self, names: Names | None, service: ApiObject) -> None:
+    async def _announce(self, names: Names | None, service: UntypedObject) -> None:
         """Says the program's name under localhost once it answers there. Endless."""
         said: list[str] = []
         while names and all(line.startswith("warning") for line in said):
@@ -188,7 +188,7 @@ class WatchedFolder:
             self._image = ""
             raise
 
-    async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> ApiObject:
+    async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> UntypedObject:
         metadata = {"name": self._name, "namespace": _NAMESPACE}
         text = json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
         loaded = load_documents(text.encode(), "--watch")
@@ -196,7 +196,7 @@ class WatchedFolder:
             raise UsageError(str(loaded.problems[0]))
         return (await self._client.apply(loaded.objects[0].obj))[0]
 
-    def _report(self, pods: Mapping[str, ApiObject]) -> bool:
+    def _report(self, pods: Mapping[str, UntypedObject]) -> bool:
         """Says what becomes of the newest version. It returns False, so that the watch goes on."""
         runs = set()
         state = self._state

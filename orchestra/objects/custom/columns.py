@@ -12,7 +12,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.docs.columns import COLUMN_DOCS
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.syntax import jsonpath
@@ -56,7 +56,7 @@ class Columns:
             for each in (name, *columns)
         ]
 
-    def cells(self, obj: ApiObject, now_ns: int) -> list[Any]:
+    def cells(self, obj: UntypedObject, now_ns: int) -> list[Any]:
         """The cells of an object's row. One without a value of its column's type is None."""
         shown = copy_of(public(obj) if self._shows_managers else obj)
         if not self._shows_managers:

@@ -13,7 +13,7 @@ from orchestra.objects.codec import decode
 from orchestra.objects.codec.content import encoded_content
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.objects.syntax.tree import VALUES_MAX
@@ -35,7 +35,9 @@ class WrongAnswer(OrchestraError):
 class Review:
     """One request to convert some objects to an apiVersion."""
 
-    def __init__(self, offered: Sequence[str], uid: str, objects: Sequence[ApiObject], wanted: str) -> None:
+    def __init__(
+        self, offered: Sequence[str], uid: str, objects: Sequence[UntypedObject], wanted: str
+    ) -> None:
         """Makes the request, in the first version that the webhook has `offered` and that masters speak."""
         self._version = next((each for each in offered if each in _VERSIONS), "")
         self._uid = uid
@@ -51,7 +53,7 @@ class Review:
         listed = b",".join(map(_typed, self._objects))
         return b'%b,"objects":[%b]}}' % (json.dumps(head).encode()[:-2], listed)
 
-    def converted(self, answer: bytes) -> list[ApiObject]:
+    def converted(self, answer: bytes) -> list[UntypedObject]:
         """Copies of the objects with the answer's content, labels and annotations. Raises: WrongAnswer."""
         documents = self._documents(answer)
         if len(documents) != len(self._objects):
@@ -89,7 +91,7 @@ class Review:
         documents = response.get("convertedObjects")
         return documents if isinstance(documents, list) else []
 
-    def _converted(self, obj: ApiObject, document: Any) -> ApiObject:
+    def _converted(self, obj: UntypedObject, document: Any) -> UntypedObject:
         """The object that the webhook's `document` makes of `obj`. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
@@ -109,7 +111,7 @@ class Review:
         return converted
 
 
-def _typed(obj: ApiObject) -> bytes:
+def _typed(obj: UntypedObject) -> bytes:
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
     return b"%b,%b" % (head[:-1], json_of(type(obj), public(obj).SerializeToString())[1:])
 

@@ -9,7 +9,7 @@ from orchestra.base import long_json
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.custom.version import Version
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.validation.metadata import STANDARD_FINALIZERS
 
 
@@ -31,7 +31,7 @@ def _parsed(content: bytes) -> dict[str, Any]:
 
 
 def violations(
-    form: Version, new: ApiObject, old: ApiObject | None, *, status_only: bool, warnings: list[str]
+    form: Version, new: UntypedObject, old: UntypedObject | None, *, status_only: bool, warnings: list[str]
 ) -> list[Violation]:
     """Checks an object against its schema and the paths of its scale. `warnings` gets what only warns."""
     document = _document(new)
@@ -43,13 +43,13 @@ def violations(
     return found
 
 
-def _document(obj: ApiObject) -> dict[str, Any]:
+def _document(obj: UntypedObject) -> dict[str, Any]:
     """As much of an object as a schema can restrict."""
     metadata = {name: value for name in ("name", "generateName") if (value := getattr(obj.metadata, name))}
     return {"apiVersion": obj.apiVersion, "kind": obj.kind, "metadata": metadata, **content_of(obj)}
 
 
-def finalizer_warnings(new: ApiObject, old: ApiObject | None) -> list[Violation]:
+def finalizer_warnings(new: UntypedObject, old: UntypedObject | None) -> list[Violation]:
     """Only custom objects may have finalizers without a slash, and each new one gets a warning."""
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()

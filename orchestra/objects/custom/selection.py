@@ -7,7 +7,7 @@ from orchestra.objects.codec.content import content_of
 from orchestra.objects.custom.columns import text_of
 from orchestra.objects.custom.version import Version
 from orchestra.objects.field_selectors import FieldSelector
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 
 
 def split(form: Version, selector: FieldSelector | None) -> tuple[FieldSelector | None, FieldSelector]:
@@ -22,7 +22,7 @@ def split(form: Version, selector: FieldSelector | None) -> tuple[FieldSelector 
     return FieldSelector(of_metadata), FieldSelector(tuple(of_content))
 
 
-def meets(obj: ApiObject, selector: FieldSelector) -> bool:
+def meets(obj: UntypedObject, selector: FieldSelector) -> bool:
     """Whether the content of an object, in the version that is asked for, meets all requirements."""
     content = content_of(obj)
     equalities, excluded = selector.grouped

@@ -14,7 +14,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.custom.columns import Columns
 from orchestra.objects.custom.layouts import layout_of_schema, stated_nulls
 from orchestra.objects.custom.scale import ScalePaths
-from orchestra.objects.kinds import AddedKind, ApiObject
+from orchestra.objects.kinds import AddedKind, UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm
@@ -100,7 +100,7 @@ class Version(Resource, CustomForm):
         """The version's Table."""
         return Columns(self.spec.additionalPrinterColumns)
 
-    def adopt(self, obj: ApiObject) -> ApiObject:
+    def adopt(self, obj: UntypedObject) -> UntypedObject:
         """Makes a CustomObject one of this kind and version, in place and unconverted, and returns it."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
@@ -108,13 +108,13 @@ class Version(Resource, CustomForm):
         obj.namespaced = self.namespaced
         return obj
 
-    def to_stored(self, obj: ApiObject) -> ApiObject:
+    def to_stored(self, obj: UntypedObject) -> UntypedObject:
         return self.adopt(obj)
 
-    def replicas(self, obj: ApiObject) -> int:
+    def replicas(self, obj: UntypedObject) -> int:
         return (self.scale and self.scale.replicas(content_of(obj))) or 0
 
-    def settle(self, obj: ApiObject) -> list[FieldProblem]:
+    def settle(self, obj: UntypedObject) -> list[FieldProblem]:
         """Prunes and defaults a written object in place. Returns what `Schema.prune` has found.
 
         Raises: BadRequest if its content is no JSON object, or is beyond the limits.
@@ -128,7 +128,7 @@ class Version(Resource, CustomForm):
         obj.schemaHash = self.schema_hash
         return problems
 
-    def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
+    def check_applied(self, obj: UntypedObject, config: Mapping[str, object], subresource: str) -> None:
         """Kubernetes drops the nulls of an update, and refuses those of an apply."""
         if b"null" not in obj.content:
             return
@@ -142,7 +142,7 @@ class Version(Resource, CustomForm):
         ):
             raise invalid(self.kind, obj.metadata.name, found)
 
-    def read(self, obj: ApiObject) -> ApiObject:
+    def read(self, obj: UntypedObject) -> UntypedObject:
         """A stored object of this version, settled. It is copied only if the schema is not the same."""
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
@@ -153,7 +153,7 @@ class Version(Resource, CustomForm):
         settled.schemaHash = self.schema_hash
         return settled
 
-    def take(self, obj: ApiObject) -> ApiObject:
+    def take(self, obj: UntypedObject) -> UntypedObject:
         """Finishes a conversion to this version in place. As in Kubernetes, it prunes and sets no default."""
         if obj.schemaHash != self.schema_hash:
             content = content_of(obj)

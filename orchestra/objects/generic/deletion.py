@@ -7,7 +7,7 @@ and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import meta
 
@@ -26,10 +26,10 @@ class DeletePlan:
     """
 
     remove: bool
-    updated: ApiObject | None = None
+    updated: UntypedObject | None = None
 
 
-def plan_delete(obj: ApiObject, options: meta.DeleteOptions | None, now_ns: int) -> DeletePlan:
+def plan_delete(obj: UntypedObject, options: meta.DeleteOptions | None, now_ns: int) -> DeletePlan:
     """What deleting `obj` does now.
 
     Raises: PreconditionFailed when the options demand another uid or resourceVersion; BadRequest for an
@@ -47,7 +47,7 @@ def plan_delete(obj: ApiObject, options: meta.DeleteOptions | None, now_ns: int)
     return DeletePlan(remove=False, updated=marked if marked != obj else None)
 
 
-def finalizers_done(obj: ApiObject) -> bool:
+def finalizers_done(obj: UntypedObject) -> bool:
     """Whether a deleted object can be removed: no finalizer and no grace period holds it."""
     metadata = obj.metadata
     if (
@@ -100,7 +100,7 @@ def _set_finalizers(metadata: meta.ObjectMeta, policy: str) -> None:
         metadata.finalizers.extend(kept)
 
 
-def _mark(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, now_ns: int) -> None:
+def _mark(kind: Kind, obj: UntypedObject, options: meta.DeleteOptions, now_ns: int) -> None:
     metadata = obj.metadata
     grace = strategy_of(kind).grace_seconds(obj, options)
     if metadata.HasField("deletionTimestamp"):

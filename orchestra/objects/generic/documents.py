@@ -4,13 +4,13 @@ from typing import Any
 
 from orchestra.objects.codec import Decoded, decode, served_json
 from orchestra.objects.codec.zeros import clear_zeros
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.ownership.recording import with_visible_reset
 
 
-def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
+def document_of(form: Resource, obj: UntypedObject) -> dict[str, Any]:
     """An object of the stored kind as the REST API serves it in a form, with apiVersion and kind.
 
     A custom object keeps its own version: `ObjectStore.converted` gives it another one. The caller may change

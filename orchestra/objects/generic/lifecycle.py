@@ -16,7 +16,7 @@ from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
-from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.sleeping import SLEEPING_KINDS
@@ -80,7 +80,7 @@ def random_suffix(choices: Callable[..., list[str]]) -> str:
     return "".join(choices(SUFFIX_ALPHABET, k=GENERATED_SUFFIX_LENGTH))
 
 
-def prepare_create(obj: ApiObject, *, now_ns: int, uid: str, name_suffix: str) -> ApiObject:
+def prepare_create(obj: UntypedObject, *, now_ns: int, uid: str, name_suffix: str) -> UntypedObject:
     """The object that a create stores: with an identity, without what only the server may set.
 
     name_suffix: completes a generateName (`GENERATED_SUFFIX_LENGTH` characters).
@@ -108,7 +108,7 @@ def prepare_create(obj: ApiObject, *, now_ns: int, uid: str, name_suffix: str) -
     return created
 
 
-def prepare_update(new: ApiObject, old: ApiObject, *, subresource: str, now_ns: int) -> ApiObject:
+def prepare_update(new: UntypedObject, old: UntypedObject, *, subresource: str, now_ns: int) -> UntypedObject:
     """The object that an update of `old` stores; equal to `old` when nothing changes.
 
     subresource: "" for the object without its status, "status", or a part of the spec that the kind's
@@ -156,7 +156,7 @@ def _conflict(kind: Kind, name: str, why: str) -> Conflict:
     )
 
 
-def _status_replaced(kind: Kind, new: ApiObject, old: ApiObject) -> ApiObject:
+def _status_replaced(kind: Kind, new: UntypedObject, old: UntypedObject) -> UntypedObject:
     updated = copy_of(old)
     yield_to_loop_thread()
     if same(new.status, old.status):
@@ -166,7 +166,7 @@ def _status_replaced(kind: Kind, new: ApiObject, old: ApiObject) -> ApiObject:
     return updated
 
 
-def _part_replaced(kind: Kind, new: ApiObject, old: ApiObject, subresource: str) -> ApiObject:
+def _part_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, subresource: str) -> UntypedObject:
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
     part.copy(updated, new)
@@ -176,7 +176,7 @@ def _part_replaced(kind: Kind, new: ApiObject, old: ApiObject, subresource: str)
     return updated
 
 
-def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -> ApiObject:
+def _content_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, now_ns: int) -> UntypedObject:
     updated = copy_of(new)
     # Each copy or comparison of a large definition keeps the interpreter's lock for tens of milliseconds.
     yield_to_loop_thread()
@@ -214,7 +214,7 @@ def _has_generation(kind: Kind) -> bool:
     return has_spec(kind) if declared is None else declared
 
 
-def _content_differs(kind: Kind, new: ApiObject, old: ApiObject) -> bool:
+def _content_differs(kind: Kind, new: UntypedObject, old: UntypedObject) -> bool:
     if has_spec(kind):
         return bool(new.spec != old.spec)
     left = copy_of(new)

@@ -11,7 +11,7 @@ from orchestra.base.errors import BadRequest, Conflict, Invalid, Violation, inva
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
-from orchestra.objects.kinds import JOB, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import JOB, Kind, UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata
@@ -25,7 +25,7 @@ _PROTECTED: Final = (
 )
 
 
-def check_version_given(obj: ApiObject) -> None:
+def check_version_given(obj: UntypedObject) -> None:
     """Raises Invalid for an update without a resourceVersion, if the object's kind demands one."""
     kind = kind_of(obj)
     if not obj.metadata.resourceVersion and strategy_of(kind).update_needs_version:
@@ -63,7 +63,7 @@ def check_same_name(new: meta.ObjectMeta, stored: meta.ObjectMeta) -> None:
         )
 
 
-def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
+def check_update(wanted: UntypedObject, old: UntypedObject, subresource: str) -> None:
     """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
     new = wanted.metadata
     stored = old.metadata
@@ -107,7 +107,7 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
     ) * bool(repeated)
 
 
-def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
+def write_metadata(updated: UntypedObject, wanted: meta.ObjectMeta, subresource: str) -> None:
     """Copies the metadata that a write of the subresource also changes."""
     strategy = strategy_of(kind_of(updated))
     metadata = updated.metadata
@@ -131,7 +131,7 @@ def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
     )
 
 
-def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
+def metadata_violations(new: UntypedObject, old: UntypedObject) -> list[Violation]:
     """What a write of a subresource has made wrong in the metadata."""
     if new.metadata == old.metadata:
         return []
@@ -143,7 +143,7 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
 
 
 def delete_options(
-    obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
+    obj: UntypedObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
 ) -> meta.DeleteOptions:
     """Checks the preconditions of a delete, and returns its options with the kind's default policy.
 

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 # A generated message of one of the kinds: it has `metadata`, and by kind `spec` and `status`. The generated
 # classes share no base that says so, hence Any.
 ApiObject: TypeAlias = Any
+# Marks an annotation that does not name its message type yet. Do not add uses.
+UntypedObject: TypeAlias = Any
 # The prefix of all objects' keys.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
@@ -118,7 +120,7 @@ class Kind:
         """Whether objects of the kind have a `status`."""
         return "status" in self.message.DESCRIPTOR.fields_by_name
 
-    def new(self) -> ApiObject:
+    def new(self) -> UntypedObject:
         """An empty object of the kind."""
         return self.message()
 
@@ -142,7 +144,7 @@ class AddedKind(Kind):
 
         return custom.CustomObject
 
-    def new(self) -> ApiObject:
+    def new(self) -> UntypedObject:
         message: Any = self.message
         return message(
             apiVersion=self.api_version, kind=self.kind, plural=self.plural, namespaced=self.namespaced
@@ -298,7 +300,7 @@ class _ByMessage(dict["type[Message]", "Kind | None"]):
 _BY_MESSAGE = _ByMessage()
 
 
-def kind_of(obj: ApiObject) -> Kind:
+def kind_of(obj: UntypedObject) -> Kind:
     """The kind of an object. A CustomObject and a caller's ParsedObject state their own.
 
     Raises: KeyError for a message that is only a part of objects.
@@ -314,7 +316,7 @@ def kind_of(obj: ApiObject) -> Kind:
     return custom
 
 
-def api_version_of(obj: ApiObject) -> str:
+def api_version_of(obj: UntypedObject) -> str:
     """The apiVersion of an object: that of its kind, or a CustomObject's own."""
     kind = kind_of(obj)
     return kind.api_version if kind.is_built_in else obj.apiVersion
@@ -355,7 +357,7 @@ def kind_named(word: str) -> Kind | None:
     return None
 
 
-def wrap(obj: ApiObject) -> "api.Object":
+def wrap(obj: UntypedObject) -> "api.Object":
     """A copy of the object in the API's oneof."""
     from orchestra.pb import api_v1_pb2 as api
 
@@ -364,19 +366,19 @@ def wrap(obj: ApiObject) -> "api.Object":
     return envelope
 
 
-def unwrap(envelope: "api.Object") -> ApiObject:
+def unwrap(envelope: "api.Object") -> UntypedObject:
     """The object in the API's oneof, None if there is none."""
     which = envelope.WhichOneof("object")
     return getattr(envelope, which) if which else None
 
 
-def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
+def metadata_of(obj: UntypedObject) -> "meta.ObjectMeta":
     """The object's metadata, typed."""
     found: meta.ObjectMeta = obj.metadata
     return found
 
 
-def name_of(obj: ApiObject) -> str:
+def name_of(obj: UntypedObject) -> str:
     """`namespace/name`, or `name` where the kind has no namespace: for logs."""
     found = metadata_of(obj)
     return f"{found.namespace}/{found.name}" if found.namespace else found.name

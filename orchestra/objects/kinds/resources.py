@@ -10,7 +10,7 @@ from functools import cache, cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, ClassVar
 
-from orchestra.objects.kinds import EVENT, HORIZONTAL_POD_AUTOSCALER, KINDS, ApiObject, Kind
+from orchestra.objects.kinds import EVENT, HORIZONTAL_POD_AUTOSCALER, KINDS, Kind, UntypedObject
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -25,11 +25,11 @@ class View:
     # What `explain` says of the view's messages and their fields.
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
-    def from_stored(self, obj: ApiObject) -> ApiObject:
+    def from_stored(self, obj: UntypedObject) -> UntypedObject:
         """The stored object in the view's form."""
         raise NotImplementedError
 
-    def to_stored(self, obj: ApiObject) -> ApiObject:
+    def to_stored(self, obj: UntypedObject) -> UntypedObject:
         """An object of the view's form as it is stored."""
         raise NotImplementedError
 
@@ -37,7 +37,7 @@ class View:
         """A field selector of the view, with the paths of the stored kind."""
         return text
 
-    def violations(self, new: ApiObject, old: ApiObject | None) -> "list[Violation]":
+    def violations(self, new: UntypedObject, old: UntypedObject | None) -> "list[Violation]":
         """Checks what holds only for writes through the view. Both objects have the stored form."""
         return []
 
@@ -107,18 +107,18 @@ class Resource:
         """Whether the next object that is decoded or written has a large schema compiled."""
         return False
 
-    def adopt(self, obj: ApiObject) -> ApiObject:
+    def adopt(self, obj: UntypedObject) -> UntypedObject:
         """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""
         return obj
 
-    def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
+    def check_applied(self, obj: UntypedObject, config: Mapping[str, object], subresource: str) -> None:
         """Raises Invalid for what a server-side apply may not have put into an object, and an update may."""
 
-    def from_stored(self, obj: ApiObject) -> ApiObject:
+    def from_stored(self, obj: UntypedObject) -> UntypedObject:
         """A stored object in this form; `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.from_stored(obj)
 
-    def to_stored(self, obj: ApiObject) -> ApiObject:
+    def to_stored(self, obj: UntypedObject) -> UntypedObject:
         """An object of this form as it is stored; `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.to_stored(obj)
 

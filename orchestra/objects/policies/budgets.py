@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from orchestra.objects import intstr
-from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_for
+from orchestra.objects.kinds import DEPLOYMENT, Kind, UntypedObject, kind_for
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import Selector, selector_from
@@ -15,7 +15,7 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core, meta, policy
 
 # Finds an object of the budget's namespace by kind and name.
-Lookup = Callable[[Kind, str], ApiObject | None]
+Lookup = Callable[[Kind, str], UntypedObject | None]
 
 # How long a pod counts as unhealthy after a client has entered it in status.disruptedPods.
 DISRUPTED_NS: Final = 120_000_000_000
@@ -54,7 +54,7 @@ def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
     return budget.spec.HasField("maxUnavailable") or intstr.is_string(budget.spec.minAvailable)
 
 
-def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
+def scalable_controller(obj: UntypedObject) -> tuple[Kind, str] | None:
     """Kind and name of the object's controller, if that has replicas."""
     for owner in obj.metadata.ownerReferences:
         if owner.controller and (kind := kind_for(owner.apiVersion, owner.kind)) and kind.scalable:

@@ -15,8 +15,8 @@ from orchestra.objects.kinds import (
     POD,
     RESOURCE_CLAIM,
     SERVICE,
-    ApiObject,
     Kind,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.pods.phases import FINISHED
@@ -104,13 +104,13 @@ def _service(service: core.Service, now_ns: int) -> Amounts:
     return {"services.nodeports": quantity_of(ports), "services.loadbalancers": quantity_of(balanced)}
 
 
-def _claim(claim: ApiObject, now_ns: int) -> Amounts:
+def _claim(claim: UntypedObject, now_ns: int) -> Amounts:
     size = parsed(claim.spec.resources.requests).get("storage", ZERO)
     used = {"persistentvolumeclaims": _ONE, "requests.storage": size}
     return used | {class_of(claim) + _OF_CLASS + name: each for name, each in used.items()}
 
 
-def _devices(claim: ApiObject, now_ns: int) -> Amounts:
+def _devices(claim: UntypedObject, now_ns: int) -> Amounts:
     """Counts a ResourceClaim's devices by class. Of a request's alternatives, each class's largest counts."""
     total: Counter[str] = Counter()
     for request in claim.spec.devices.requests:
@@ -123,7 +123,7 @@ def _devices(claim: ApiObject, now_ns: int) -> Amounts:
 
 
 # The kinds whose use depends on their spec. Others are only counted.
-MEASURED: Final[Mapping[Kind, Callable[[ApiObject, int], Amounts]]] = {
+MEASURED: Final[Mapping[Kind, Callable[[UntypedObject, int], Amounts]]] = {
     POD: _pod,
     SERVICE: _service,
     PERSISTENT_VOLUME_CLAIM: _claim,
@@ -131,7 +131,7 @@ MEASURED: Final[Mapping[Kind, Callable[[ApiObject, int], Amounts]]] = {
 }
 
 
-def may_differ(old: ApiObject, new: ApiObject) -> bool:
+def may_differ(old: UntypedObject, new: UntypedObject) -> bool:
     """Whether a change of an object can change what it uses."""
     kind = kind_of(new)
     if kind is POD and (new.status.phase in FINISHED or counts_until_ns(old) != counts_until_ns(new)):
@@ -142,7 +142,7 @@ def may_differ(old: ApiObject, new: ApiObject) -> bool:
     return kind in MEASURED and bool(old.spec != new.spec)
 
 
-def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
+def _usage(quota: core.ResourceQuota, obj: UntypedObject, now_ns: int) -> Amounts:
     if not in_scope(quota, obj):
         return {}
     kind = kind_of(obj)
@@ -152,7 +152,7 @@ def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
     return {name: amount for name, amount in used.items() if name in quota.spec.hard}
 
 
-def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[ApiObject], now_ns: int) -> Amounts:
+def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[UntypedObject], now_ns: int) -> Amounts:
     """What all objects of a kind use of the quota."""
     used = {name: ZERO for name in quota.spec.hard if kind_using(name) is kind or name == _count(kind)}
     for obj in objects:
@@ -173,7 +173,7 @@ class Tally:
         # The pods that are being deleted, by name, each with the time until which it counts.
         self._ending: dict[str, tuple[int, core.Pod]] = {}
 
-    def count(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def count(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         """Replaces the state of an object that was counted before by a newer one."""
         self.size += (new is not None) - (old is not None)
         if old is not None:
@@ -185,10 +185,10 @@ class Tally:
             if until_ns := self._until_ns(new):
                 self._ending[new.metadata.name] = until_ns, new
 
-    def _until_ns(self, obj: ApiObject) -> int | None:
+    def _until_ns(self, obj: UntypedObject) -> int | None:
         return counts_until_ns(obj) if self._kind is POD else None
 
-    def _add(self, obj: ApiObject, now_ns: int, sign: int) -> None:
+    def _add(self, obj: UntypedObject, now_ns: int, sign: int) -> None:
         for name, amount in _usage(self._quota, obj, now_ns).items():
             if name in self._used:
                 self._used[name] += amount if sign > 0 else -amount
@@ -207,7 +207,7 @@ class Tally:
         return min((until_ns for until_ns, _ in self._ending.values()), default=None)
 
 
-def growth(quota: core.ResourceQuota, new: ApiObject, old: ApiObject | None, now_ns: int) -> Amounts:
+def growth(quota: core.ResourceQuota, new: UntypedObject, old: UntypedObject | None, now_ns: int) -> Amounts:
     """What a write adds to the quota's use."""
     before = {} if old is None else _usage(quota, old, now_ns)
     changes = {name: amount - before.get(name, ZERO) for name, amount in _usage(quota, new, now_ns).items()}

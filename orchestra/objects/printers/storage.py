@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description
 from orchestra.pb import meta
@@ -20,12 +20,12 @@ def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
     return amounts["storage"].string if "storage" in amounts else "0"
 
 
-def phase(obj: ApiObject) -> str:
+def phase(obj: UntypedObject) -> str:
     """The phase of a volume or claim; Terminating once it is deleted."""
     return "Terminating" if obj.metadata.HasField("deletionTimestamp") else str(obj.status.phase)
 
 
-def describe_phase(out: Description, obj: ApiObject) -> None:
+def describe_phase(out: Description, obj: UntypedObject) -> None:
     """The phase, and for how long the object has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
     lasts = f" (lasts {since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""

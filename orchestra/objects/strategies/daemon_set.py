@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import POD, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
@@ -144,7 +144,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     def related(self, obj: apps.DaemonSet) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: apps.DaemonSet, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: apps.DaemonSet, related: Sequence[UntypedObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
         from orchestra.objects.strategies.replica_set import describe_pods
 

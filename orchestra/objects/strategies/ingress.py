@@ -6,7 +6,7 @@ from typing import Any
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
-from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, ApiObject, kind_of
+from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, UntypedObject, kind_of
 from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, class_of
 from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.printers.ages import age
@@ -116,7 +116,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
             *(Related(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
         ]
 
-    def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: networking.Ingress, related: Sequence[UntypedObject]) -> None:
         spec = obj.spec
         backends = _Backends(related)
         default = backends.text(spec.defaultBackend) if spec.HasField("defaultBackend") else "<default>"
@@ -144,9 +144,9 @@ class IngressStrategy(Strategy[networking.Ingress]):
 class _Backends:
     """Describes backends with their endpoints."""
 
-    def __init__(self, related: Sequence[ApiObject]) -> None:
+    def __init__(self, related: Sequence[UntypedObject]) -> None:
         self._services = {each.metadata.name: each for each in related if kind_of(each) is SERVICE}
-        self._slices: dict[str, list[ApiObject]] = {}
+        self._slices: dict[str, list[UntypedObject]] = {}
         for found in related:
             if kind_of(found) is ENDPOINT_SLICE:
                 self._slices.setdefault(found.metadata.labels.get(SERVICE_NAME, ""), []).append(found)

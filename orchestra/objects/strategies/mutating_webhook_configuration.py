@@ -1,6 +1,6 @@
 """MutatingWebhookConfiguration: servers that are asked to change objects before they are stored."""
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy
 from orchestra.objects.validation.webhooks import default_absent
 
@@ -8,7 +8,7 @@ from orchestra.objects.validation.webhooks import default_absent
 class MutatingWebhooksStrategy(WebhooksStrategy):
     """A mutating webhook also says whether it is called twice."""
 
-    def set_defaults(self, obj: ApiObject) -> None:
+    def set_defaults(self, obj: UntypedObject) -> None:
         super().set_defaults(obj)
         for hook in obj.webhooks:
             default_absent(hook, "reinvocationPolicy", "Never")

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import POD, UntypedObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.resources import is_extended
 from orchestra.objects.printers.ages import age, since
@@ -150,7 +150,7 @@ class NodeStrategy(Strategy[core.Node]):
     def related(self, obj: core.Node) -> Related:
         return Related(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
-    def describe(self, out: Description, obj: core.Node, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: core.Node, related: Sequence[UntypedObject]) -> None:
         from orchestra.objects.printers.containers import describe_resources
 
         out.name(obj.metadata)

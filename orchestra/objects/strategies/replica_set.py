@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import POD, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -47,12 +47,12 @@ class ReplicasStrategy(WorkloadStrategy[T]):
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
-    def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+    def validate_status_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
         from orchestra.objects.validation.workloads import validate_counts
 
         validate_counts(found, new.status, old.status)
 
-    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             str(obj.spec.replicas),
@@ -63,13 +63,13 @@ class ReplicasStrategy(WorkloadStrategy[T]):
             self._selector_text(obj),
         ]
 
-    def _selector_text(self, obj: ApiObject) -> str:
+    def _selector_text(self, obj: UntypedObject) -> str:
         return selector_text(obj.spec.selector)
 
-    def related(self, obj: ApiObject) -> Related:
+    def related(self, obj: UntypedObject) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
         out.name(obj.metadata)

@@ -1,7 +1,7 @@
 """ReplicationController: the older form of a ReplicaSet, with plain labels as its selector."""
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.findings import Findings
@@ -62,7 +62,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
 
         return str(selector_from_map(obj.spec.selector))
 
-    def _selector_text(self, obj: ApiObject) -> str:
+    def _selector_text(self, obj: UntypedObject) -> str:
         return labels_text(obj.spec.selector)
 
 

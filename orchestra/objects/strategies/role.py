@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
@@ -42,7 +42,7 @@ def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
     return [[*key, f"[{' '.join(sorted(verbs[key]))}]"] for key in ordered]
 
 
-class RoleStrategy(Strategy[ApiObject]):
+class RoleStrategy(Strategy[UntypedObject]):
     """Also the base of ClusterRole's."""
 
     update_creates = True
@@ -51,7 +51,7 @@ class RoleStrategy(Strategy[ApiObject]):
     describes_events = "never"
     docs = DOCS
 
-    def validate(self, found: Findings, obj: ApiObject) -> None:
+    def validate(self, found: Findings, obj: UntypedObject) -> None:
         for index, rule in enumerate(obj.rules):
             path = f"rules[{index}]"
             urls = list(rule.nonResourceURLs)
@@ -69,10 +69,10 @@ class RoleStrategy(Strategy[ApiObject]):
             if not urls and not rule.resources:
                 found.required(f"{path}.resources", "resource rules must supply at least one resource")
 
-    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
-    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
         out.metadata(obj.metadata)
         out.line("PolicyRule:")
         out.table(RULE_COLUMNS, rule_rows(obj.rules))

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import ROLE, ApiObject
+from orchestra.objects.kinds import ROLE, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
@@ -33,7 +33,7 @@ DOCS = {
 }
 
 
-class RoleBindingStrategy(Strategy[ApiObject]):
+class RoleBindingStrategy(Strategy[UntypedObject]):
     """Also the base of ClusterRoleBinding's."""
 
     update_creates = True
@@ -43,13 +43,13 @@ class RoleBindingStrategy(Strategy[ApiObject]):
     describes_events = "never"
     docs = DOCS
 
-    def set_defaults(self, obj: ApiObject) -> None:
+    def set_defaults(self, obj: UntypedObject) -> None:
         default_text(obj.roleRef, "apiGroup", ROLE.group)
         for subject in obj.subjects:
             if subject.kind in ("User", "Group"):
                 default_text(subject, "apiGroup", ROLE.group)
 
-    def validate(self, found: Findings, obj: ApiObject) -> None:
+    def validate(self, found: Findings, obj: UntypedObject) -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
         found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
@@ -70,11 +70,11 @@ class RoleBindingStrategy(Strategy[ApiObject]):
             if is_account and not is_namespaced and not subject.namespace:
                 found.required(f"{path}.namespace")
 
-    def validate_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+    def validate_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
         if new.roleRef != old.roleRef:
             found.invalid("roleRef", new.roleRef, "cannot change roleRef")
 
-    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
         subjects = [
             ", ".join(_name(each) for each in obj.subjects if each.kind == kind) for kind in _SUBJECTS
         ]
@@ -85,7 +85,7 @@ class RoleBindingStrategy(Strategy[ApiObject]):
             *subjects,
         ]
 
-    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
         out.metadata(obj.metadata)
         out.line("Role:")
         out.field("Kind", obj.roleRef.kind, 1)

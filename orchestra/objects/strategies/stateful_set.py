@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import POD, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -173,7 +173,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def related(self, obj: apps.StatefulSet) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: apps.StatefulSet, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: Description, obj: apps.StatefulSet, related: Sequence[UntypedObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec

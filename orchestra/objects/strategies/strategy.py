@@ -7,7 +7,7 @@ correspond to Kubernetes' registry strategies, printers and describers.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
 
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.printers.ages import age
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ class Strategy(Generic[T]):
         """Finds settings that are valid and do not work as their author may expect."""
         return ()
 
-    def update_warnings(self, new: ApiObject, old: ApiObject) -> "Iterable[Violation]":
+    def update_warnings(self, new: UntypedObject, old: UntypedObject) -> "Iterable[Violation]":
         """The warnings of an update. Those about a pod template are repeated only with a new generation."""
         if self.pod_template(new) is not None and new.metadata.generation == old.metadata.generation:
             return ()
@@ -160,7 +160,7 @@ class Strategy(Generic[T]):
         """The template that the object's pods are made from, None for kinds that have none."""
         return None
 
-    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
         """The cells of an object, under `columns` and then `wide_columns`."""
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
@@ -168,7 +168,7 @@ class Strategy(Generic[T]):
         """The objects that `describe` needs beside this one."""
         return None
 
-    def describe(self, out: "Description", obj: ApiObject, related: Sequence[ApiObject]) -> None:
+    def describe(self, out: "Description", obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
         """Writes the description of an object, without its events. By default it has every field."""
         from orchestra.objects.printers.fields import describe_object
 
@@ -179,17 +179,17 @@ class Strategy(Generic[T]):
 class WorkloadStrategy(Strategy[T]):
     """Kinds that create pods from spec.template and select them by spec.selector."""
 
-    def warnings(self, obj: ApiObject) -> "Iterable[Violation]":
+    def warnings(self, obj: UntypedObject) -> "Iterable[Violation]":
         from orchestra.objects.validation.warnings import template_warnings
 
         return template_warnings(obj.spec.template, "spec.template")
 
-    def pod_selector(self, obj: ApiObject) -> str:
+    def pod_selector(self, obj: UntypedObject) -> str:
         from orchestra.objects.selectors import selector_from
 
         return str(selector_from(obj.spec.selector))
 
-    def pod_template(self, obj: ApiObject) -> "core.PodTemplateSpec":
+    def pod_template(self, obj: UntypedObject) -> "core.PodTemplateSpec":
         template: core.PodTemplateSpec = obj.spec.template
         return template
 

@@ -2,7 +2,7 @@
 
 from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.admission import ADMISSION_DOCS
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
@@ -10,7 +10,7 @@ from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.rules import each
 
 
-class WebhooksStrategy(Strategy[ApiObject]):
+class WebhooksStrategy(Strategy[UntypedObject]):
     """The rules that validating and mutating webhooks share."""
 
     update_needs_version = True
@@ -18,14 +18,14 @@ class WebhooksStrategy(Strategy[ApiObject]):
     columns = ("NAME", "WEBHOOKS", "AGE")
     docs = ADMISSION_DOCS
 
-    def set_defaults(self, obj: ApiObject) -> None:
+    def set_defaults(self, obj: UntypedObject) -> None:
         for hook in obj.webhooks:
             webhooks.default_absent(hook, "failurePolicy", "Fail")
             default_number(hook, "timeoutSeconds", 10)
             webhooks.set_match_defaults(hook, hook.rules)
             webhooks.set_client_defaults(hook.clientConfig)
 
-    def validate(self, found: Findings, obj: ApiObject) -> None:
+    def validate(self, found: Findings, obj: UntypedObject) -> None:
         seen = set[str]()
         for path, hook in each("webhooks", obj.webhooks):
             webhooks.validate_webhook(found, hook, path)
@@ -33,7 +33,7 @@ class WebhooksStrategy(Strategy[ApiObject]):
                 found.unique(f"{path}.name", hook.name, seen)
         webhooks.validate_expressions(found, obj)
 
-    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.webhooks)), age(obj.metadata, now_ns)]
 
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 
 
 class SizeLimit(NamedTuple):
@@ -87,7 +87,7 @@ _LIMITS: Final = {
 _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 
-def exceeded_size(new: ApiObject, old: ApiObject | None) -> SizeLimit | None:
+def exceeded_size(new: UntypedObject, old: UntypedObject | None) -> SizeLimit | None:
     """Returns a limit that a write exceeds. A stored object that is over one may stay as large as it is."""
     over = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
     before = _sizes(old) if over and old is not None else Counter()

@@ -12,7 +12,7 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
     STATEFUL_SET,
-    ApiObject,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.times import parse_duration_ns
@@ -34,7 +34,7 @@ def parse_idle_ns(text: str) -> int:
     return parse_duration_ns(f"{int(found[1]) * 24}h{found[2]}")
 
 
-def validate_sleeping(found: Findings, obj: ApiObject) -> None:
+def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
     """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
     if ASLEEP in annotations and not replicas_in(annotations[ASLEEP]):
@@ -54,7 +54,9 @@ def validate_sleeping(found: Findings, obj: ApiObject) -> None:
         found.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
 
 
-def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = None) -> Iterator[Violation]:
+def sleeping_warnings(
+    obj: UntypedObject, template: core.PodTemplateSpec | None = None
+) -> Iterator[Violation]:
     """Warns of an idle time that is misspelt, or stands where it has no effect."""
     kind = kind_of(obj)
     if kind in SLEEPING_KINDS:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from orchestra.objects.kinds import ApiObject, name_of
+from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import is_healthy
 from orchestra.pb import core
@@ -46,7 +46,7 @@ class Workload:
     `pods` may include the pods of other controllers, which are ignored.
     """
 
-    def __init__(self, owner: ApiObject, pods: Iterable[core.Pod]) -> None:
+    def __init__(self, owner: UntypedObject, pods: Iterable[core.Pod]) -> None:
         self.owner = owner
         self.replicas: int = 0 if owner.metadata.HasField("deletionTimestamp") else owner.spec.replicas
         self.pods = [

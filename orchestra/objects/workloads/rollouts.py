@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, Kind, UntypedObject, kind_of
 from orchestra.objects.workloads.revisions import status_of
 from orchestra.pb import apps
 
@@ -24,7 +24,7 @@ def keeps_pods(kind: Kind) -> bool:
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
-def progress_of(obj: ApiObject) -> Progress:
+def progress_of(obj: UntypedObject) -> Progress:
     """The progress of an object that keeps pods running."""
     kind = kind_of(obj)
     status = obj.status
@@ -45,7 +45,7 @@ def progress_of(obj: ApiObject) -> Progress:
     return Progress(available, wanted, observed and replaced and available >= wanted)
 
 
-def rollout_status(obj: ApiObject) -> tuple[str, bool]:
+def rollout_status(obj: UntypedObject) -> tuple[str, bool]:
     """The state of a rollout as kubectl prints it, and whether the rollout is done.
 
     Raises: ValueError when it will not end by itself.

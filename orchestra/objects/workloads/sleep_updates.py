@@ -4,7 +4,7 @@ import json
 from contextlib import suppress
 from typing import Any, Final
 
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.workloads.sleeping import ASLEEP, STAYS_DOWN, waking_replicas
 
@@ -19,7 +19,7 @@ def asks_for_none(manifest: Any) -> bool:
     return False
 
 
-def settle_update(new: ApiObject, old: ApiObject) -> None:
+def settle_update(new: UntypedObject, old: UntypedObject) -> None:
     """Ends the sleep of a workload, in place, if an update gives it replicas, none, or a new template.
 
     A new template runs at once, so that its rollout shows whether it works. `rollout undo` also replaces
@@ -33,7 +33,7 @@ def settle_update(new: ApiObject, old: ApiObject) -> None:
         annotations.pop(ASLEEP, None)
 
 
-def _applies_none(new: ApiObject, old: ApiObject) -> bool:
+def _applies_none(new: UntypedObject, old: UntypedObject) -> bool:
     text = new.metadata.annotations.get(LAST_APPLIED, "")
     if text != old.metadata.annotations.get(LAST_APPLIED, ""):
         with suppress(ValueError, RecursionError):

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.turns import ACCOUNT, Account
-from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, ApiObject
+from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
 from orchestra.security.auth.flows.classes import Classes, FlowClass
 from orchestra.security.auth.flows.model import Flow, Ticket
@@ -61,7 +61,7 @@ class FlowControl:
         for cache in self._caches:
             cache.subscribe(self._changed)
 
-    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self._classes = None
 
     def _configure(self) -> Classes:
@@ -219,6 +219,6 @@ def _wake(request: Ticket) -> None:
         request.waker.set_result(None)
 
 
-def _with_mandatory(cache: Informer, defaults: Mapping[str, ApiObject]) -> dict[str, ApiObject]:
+def _with_mandatory(cache: Informer, defaults: Mapping[str, UntypedObject]) -> dict[str, UntypedObject]:
     """Returns the stored objects by name. A mandatory one acts also while it is deleted."""
     return {name: defaults[name] for name in MANDATORY} | {each.metadata.name: each for each in cache.list()}

@@ -12,7 +12,7 @@ from orchestra.objects import kinds
 from orchestra.objects.certificate_requests import applicant_of
 from orchestra.objects.codec.zeros import same
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.names import is_restricted_node_label
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.service_accounts import account_of, projected_tokens
@@ -207,7 +207,7 @@ def _claim_refusal(node: str, request: Request) -> str:
     return f'node "{node}" is not allowed to update fields other than status.capacity and status.conditions'
 
 
-def _signing_request_refusal(node: str, request: ApiObject) -> str:
+def _signing_request_refusal(node: str, request: UntypedObject) -> str:
     if request.spec.signerName not in _KUBELET_SIGNERS:
         return ""
     try:

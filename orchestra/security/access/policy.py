@@ -9,8 +9,8 @@ from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     ROLE,
     ROLE_BINDING,
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 from orchestra.pb import rbac
 from orchestra.security.auth.machines import allows_machine
@@ -48,7 +48,7 @@ class Policy:
             if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
                 cache.add_index(_BY_SUBJECT, subjects_of)
 
-            def changed(old: ApiObject | None, new: ApiObject | None) -> None:
+            def changed(old: UntypedObject | None, new: UntypedObject | None) -> None:
                 if new is None or (old is not None and kind.group == ROLE.group):
                     self.on_loss()
 
@@ -122,14 +122,14 @@ class Policy:
                 )
             yield from rules
 
-    def _bindings(self, user: User, namespace: str) -> Iterator[ApiObject]:
+    def _bindings(self, user: User, namespace: str) -> Iterator[UntypedObject]:
         self.cache_roles()
         for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
             for key in subject_keys(user, scope):
                 found = self.cache(kind).by_index(_BY_SUBJECT, key)
                 yield from (binding for binding in found if binding.metadata.namespace == scope)
 
-    def role_of(self, binding: ApiObject) -> ApiObject | None:
+    def role_of(self, binding: UntypedObject) -> UntypedObject | None:
         """The role that a binding grants, if it exists."""
         kind = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)

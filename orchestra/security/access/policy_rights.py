@@ -6,7 +6,7 @@ from orchestra.base.errors import Forbidden, Violation, invalid
 from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
-    ApiObject,
+    UntypedObject,
 )
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import CALLER
@@ -71,14 +71,14 @@ class ReadableParameters(Plugin):
                 request.kind.kind, request.name, [Violation(f"spec.{field}", why, "FieldValueForbidden")]
             )
 
-    def _for_policy(self, policy: ApiObject) -> tuple[Attributes, str]:
+    def _for_policy(self, policy: UntypedObject) -> tuple[Attributes, str]:
         kind = policy.spec.paramKind
         return Attributes("get", *_resource(self._gate.policy.kinds, policy), "*", "*"), (
             'must have "get" permission on all objects of the referenced paramKind '
             f"(kind={kind.kind}, apiVersion={kind.apiVersion})"
         )
 
-    async def _for_binding(self, spec: ApiObject) -> tuple[Attributes, str]:
+    async def _for_binding(self, spec: UntypedObject) -> tuple[Attributes, str]:
         reference = spec.paramRef
         policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()
@@ -93,7 +93,7 @@ class ReadableParameters(Plugin):
         return Attributes(verb, group, resource, reference.namespace, reference.name), lacks
 
 
-def _resource(kinds: Registry, policy: ApiObject) -> tuple[str, str]:
+def _resource(kinds: Registry, policy: UntypedObject) -> tuple[str, str]:
     """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""
     if policy is None or not policy.spec.HasField("paramKind"):
         return "*", "*"

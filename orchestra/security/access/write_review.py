@@ -27,8 +27,8 @@ from orchestra.objects.kinds import (
     ROLE_BINDING,
     SERVICE,
     SERVICE_CIDR,
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.ranges import joined, service_networks
@@ -201,7 +201,9 @@ class NoEscalation(_CallerPlugin):
         else:
             await self._check_binding(user, request)
 
-    async def _check_role(self, user: User, kind: Kind, new: ApiObject, old: ApiObject | None) -> None:
+    async def _check_role(
+        self, user: User, kind: Kind, new: UntypedObject, old: UntypedObject | None
+    ) -> None:
         # As in Kubernetes, a rule with resourceNames counts only for a request that has the name in its path.
         name = "" if CALLER.get().verb == "create" else new.metadata.name
         if await self._gate.allows(
@@ -231,7 +233,7 @@ class NoEscalation(_CallerPlugin):
         await self._check_held(user, request.kind, new, role.rules)
 
     async def _check_held(
-        self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]
+        self, user: User, kind: Kind, new: UntypedObject, rules: Sequence[rbac.PolicyRule]
     ) -> None:
         held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
         # With many operators, `admin` has more single rights than the limit. Its holders have the same rules.
@@ -259,7 +261,7 @@ class NoEscalation(_CallerPlugin):
             )
 
 
-def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
+def _changes_only_ownership(new: UntypedObject, old: UntypedObject | None) -> bool:
     """Whether an update changes only finalizers and owners, as a controller does that cleans up."""
     if old is None:
         return False
@@ -347,6 +349,6 @@ def _words(right: Attributes) -> str:
     )
 
 
-def _forbidden(kind: Kind, obj: ApiObject, why: str) -> Forbidden:
+def _forbidden(kind: Kind, obj: UntypedObject, why: str) -> Forbidden:
     name = obj.metadata.name
     return forbidden(kind.resource, name, why)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.outlines import outline_of
 from orchestra.store.informer.single import Handler, Informer, Report, log_unreadable
 from orchestra.store.objects import ObjectStore
@@ -35,7 +35,7 @@ class Informers:
             self._start(informer)
         return informer
 
-    def find(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+    def find(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
         """Returns a cached object, or None if there is none."""
         return self.of(kind).get(namespace, name)
 

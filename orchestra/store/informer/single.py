@@ -8,7 +8,7 @@ from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.outlines import cut_for_outline
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore
@@ -19,7 +19,7 @@ from orchestra.store.parts import ALL_PARTS
 
 log = get_logger("store.informer")
 
-Handler = Callable[[ApiObject | None, ApiObject | None], None]
+Handler = Callable[[UntypedObject | None, UntypedObject | None], None]
 Report = Callable[[UnreadableObject], None]
 
 RETRY_INITIAL_MS = 50
@@ -37,17 +37,17 @@ def log_unreadable(error: UnreadableObject) -> None:
     log.warning("an object cannot be read", why=error)
 
 
-def owners(obj: ApiObject) -> Iterable[str]:
+def owners(obj: UntypedObject) -> Iterable[str]:
     """The uids of an object's owners."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
 
-def controller(obj: ApiObject) -> Iterable[str]:
+def controller(obj: UntypedObject) -> Iterable[str]:
     """The uid of the owner that controls an object."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:] if owner.controller]
 
 
-def node_name(obj: ApiObject) -> Iterable[str]:
+def node_name(obj: UntypedObject) -> Iterable[str]:
     """The node that a pod is bound to, "" for a pending one."""
     return [obj.spec.nodeName]
 
@@ -76,10 +76,10 @@ class Informer(ObjectCache):
         objects: ObjectStore,
         kind: Kind,
         unreadable: Report = log_unreadable,
-        outline: Callable[[ApiObject], ApiObject] | None = None,
+        outline: Callable[[UntypedObject], UntypedObject] | None = None,
         decoded_max: int = DECODED_MAX,
     ) -> None:
-        def decode(stored: bytes, revision: int) -> ApiObject:
+        def decode(stored: bytes, revision: int) -> UntypedObject:
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
         fields = kind.message.DESCRIPTOR.fields_by_name
@@ -148,7 +148,7 @@ class Informer(ObjectCache):
         """Does what `subscribe` does, for a cache that may be large. It returns after the replay."""
         told: set[Key] = set()
 
-        def meanwhile(old: ApiObject | None, new: ApiObject | None) -> None:
+        def meanwhile(old: UntypedObject | None, new: UntypedObject | None) -> None:
             key = self._key(old if new is None else new)
             is_known = key in told
             told.add(key)
@@ -259,7 +259,7 @@ class Informer(ObjectCache):
                 self._is_applying = self._is_reading_ahead = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
-    def _key(self, obj: ApiObject) -> Key:
+    def _key(self, obj: UntypedObject) -> Key:
         metadata = obj.metadata
         return metadata.namespace, metadata.name
 
@@ -304,7 +304,7 @@ class Informer(ObjectCache):
         self._is_applying = False
         self._advance(batch.revision)
 
-    def _read(self, event: ObjectEvent) -> ApiObject | None:
+    def _read(self, event: ObjectEvent) -> UntypedObject | None:
         try:
             if self._outline is None:
                 return event.obj
@@ -316,7 +316,7 @@ class Informer(ObjectCache):
             self._unreadable(error)
             return None
 
-    def _change(self, key: Key, new: ApiObject | None, event: ObjectEvent | None) -> None:
+    def _change(self, key: Key, new: UntypedObject | None, event: ObjectEvent | None) -> None:
         old = self.get(*key)
         if old is None and new is None:
             return
@@ -333,8 +333,8 @@ class Informer(ObjectCache):
     def _tell(
         self,
         handlers: Iterable[tuple[Handler, int]],
-        old: ApiObject | None,
-        new: ApiObject | None,
+        old: UntypedObject | None,
+        new: UntypedObject | None,
         parts: int = ALL_PARTS,
     ) -> None:
         is_update = old is not None and new is not None

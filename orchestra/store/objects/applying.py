@@ -8,7 +8,7 @@ from typing import Any, Literal
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.base.pauses import LONG_BYTES
 from orchestra.objects.generic import lifecycle
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
@@ -36,8 +36,8 @@ class ApplyingWriter(Writer):
     """The Writer with two more verbs."""
 
     async def apply(
-        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
-    ) -> tuple[ApiObject, Outcome]:
+        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[UntypedObject, Outcome]:
         """Creates the object, or merges the changes since the last apply into the stored one.
 
         Raises: BadRequest, Invalid, Conflict, and what create() raises.
@@ -51,7 +51,7 @@ class ApplyingWriter(Writer):
         old = None
         manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
 
-        def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
+        def make(found: UntypedObject, how: WriteOptions) -> UntypedObject | None:
             nonlocal old
             old = found
             new = patching.merged(kind, found, manifest, how.view)
@@ -83,7 +83,7 @@ class ApplyingWriter(Writer):
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions,
-    ) -> tuple[ApiObject, bool]:
+    ) -> tuple[UntypedObject, bool]:
         """Makes `how.manager` the owner of the fields of a manifest.
 
         Returns the object, and whether it is new.
@@ -110,12 +110,12 @@ class ApplyingWriter(Writer):
 
         config = await self._pure(kind, how, size, read)
 
-        def changed(scope: Scope, how: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
+        def changed(scope: Scope, how: WriteOptions, old: UntypedObject) -> tuple[UntypedObject, bytes]:
             new, managers = _applied(scope, old, config, force, how.view)
             _check_place(kind, new, namespace, name)
             return new, managers
 
-        async def change(old: ApiObject) -> Update | None:
+        async def change(old: UntypedObject) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
             larger = max(size, weight_of(old))
@@ -150,8 +150,8 @@ class ApplyingWriter(Writer):
 
 
 def _applied(
-    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
-) -> tuple[ApiObject, bytes]:
+    scope: Scope, old: UntypedObject | None, config: dict[str, Any], force: bool, view: Resource | None
+) -> tuple[UntypedObject, bytes]:
     if scope.subresource != "scale":
         new, managers = recording.applied(scope, old, config, force=force)
         if view is not None:
@@ -166,7 +166,7 @@ def _applied(
     return new, managers
 
 
-def _check_place(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
+def _check_place(kind: Kind, obj: UntypedObject, namespace: str, name: str) -> None:
     """Gives the object the request's namespace. Raises: BadRequest if it names another place."""
     metadata = obj.metadata
     if not kind.namespaced:

@@ -17,7 +17,7 @@ from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooL
 from orchestra.base.pauses import LONG_BYTES
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.haste import NeedsTime, quickly
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -231,10 +231,10 @@ def check_values(request: Write) -> None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
 
 
-def _grows_over(new: ApiObject, old: ApiObject, limit: int) -> bool:
+def _grows_over(new: UntypedObject, old: UntypedObject, limit: int) -> bool:
     """Whether `new` is over the limit. What an earlier release or a controller has stored stays writable."""
 
-    def count(obj: ApiObject, at_most: int) -> int:
+    def count(obj: UntypedObject, at_most: int) -> int:
         return count_values(obj.DESCRIPTOR, obj.SerializeToString(), at_most)
 
     if count(new, limit) <= limit:

@@ -5,7 +5,7 @@ from collections.abc import Hashable, Sequence
 from typing import Final, Literal
 
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.model import Event, EventType, KeyValue
 from orchestra.store.objects.encoding import Decoder, name_only, with_revision
 from orchestra.store.objects.filters import Filter
@@ -63,14 +63,14 @@ class ObjectEvent:
         self._encoded: bytes | None = None
 
     @property
-    def obj(self) -> ApiObject:
+    def obj(self) -> UntypedObject:
         """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
         # If the object has only left a selector, the cache has its new state under this key and revision.
         decoder = Decoder() if self.type == "DELETED" else self._decoder
         return decoder.at(self._kind, self._key, self._value, self.revision)
 
     @property
-    def previous(self) -> ApiObject | None:
+    def previous(self) -> UntypedObject | None:
         """The object before the change; None if it is new, or its previous revision is compacted."""
         return None if self._previous is None else self._decoder.decode(self._kind, self._previous)
 

@@ -14,7 +14,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import Conflict, TooLarge, Unavailable
 from orchestra.base.records import record
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
@@ -42,7 +42,7 @@ class WriteConflict:
 class Written:
     """The object as written. removed: it was deleted, and this was its last state."""
 
-    obj: ApiObject
+    obj: UntypedObject
     removed: bool = False
 
 

@@ -22,7 +22,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
@@ -101,7 +101,7 @@ class DefinedKinds:
             if known.is_deleted and request.operation is CREATE:
                 raise request.forbidden("create not allowed while custom resource definition is terminating")
 
-    def kind_of(self, definition: ApiObject) -> Kind | None:
+    def kind_of(self, definition: UntypedObject) -> Kind | None:
         """The kind that a definition has established, None if it has none."""
         found = self._known.get(_PREFIX + definition.metadata.name.encode(), Known(0)).definition
         return found.kind if found is not None and found.uid == definition.metadata.uid else None

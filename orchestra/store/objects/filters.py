@@ -12,7 +12,7 @@ from orchestra.aio.slices import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
@@ -91,7 +91,7 @@ class Filter:
         if self.fields is not None:
             self.fields.check(self.kind.message)
 
-    def matches(self, obj: ApiObject) -> bool:
+    def matches(self, obj: UntypedObject) -> bool:
         """Whether both selectors hold for the object."""
         if self.labels is not None and not self.labels.matches(obj.metadata.labels):
             return False

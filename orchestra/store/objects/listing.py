@@ -9,7 +9,7 @@ from typing import Any
 from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import POD, ApiObject, Kind
+from orchestra.objects.kinds import POD, Kind, UntypedObject
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token
 from orchestra.store.objects.encoding import Decoder, encoded, with_revision
@@ -40,7 +40,7 @@ class Page:
     remaining: how many items follow; None if selectors make that unknown, and on the last page.
     """
 
-    items: list[ApiObject]
+    items: list[UntypedObject]
     revision: int
     continue_: str = ""
     remaining: int | None = None
@@ -138,7 +138,7 @@ class Lister:
         except Expired as error:
             raise Expired("The resourceVersion for the provided list is too old.") from error
 
-    async def current(self, wanted: Filter) -> tuple[list[ApiObject], Compare]:
+    async def current(self, wanted: Filter) -> tuple[list[UntypedObject], Compare]:
         """All objects, and a comparison that holds until one is created or changed."""
         page = await self.page(wanted)
         return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
@@ -245,10 +245,10 @@ class Lister:
         remaining = result.count - len(result.kvs) if wanted.everything else None
         return RawPage(taken, at.revision, replace(at, start=last + b"\0").token(), remaining)
 
-    async def decoded(self, kind: Kind, kvs: Sequence[KeyValue]) -> list[ApiObject]:
+    async def decoded(self, kind: Kind, kvs: Sequence[KeyValue]) -> list[UntypedObject]:
         """Decodes the objects of a page, in chunks between which other tasks run."""
         decode = self._decoder.decode
-        objects: list[ApiObject] = []
+        objects: list[UntypedObject] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
                 await yield_if_due(for_answer=True)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, Literal
 
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.resources import Resource
 
 
@@ -31,11 +31,11 @@ class WriteOptions:
     # The fields that it changes keep their managers.
     keeps_managers: bool = False
     # Objects that the writer plans to create first. In a dry run, admission sees them if they do not exist.
-    planned: tuple[ApiObject, ...] = ()
+    planned: tuple[UntypedObject, ...] = ()
     # Annotations that the writer sees only if it has written them. An update that lacks them keeps them.
     hidden_annotations: tuple[str, ...] = ()
 
-    def planned_object(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+    def planned_object(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
         """Returns the planned object with this name, or None. Only a dry run may rely on it."""
         for each in self.planned:
             if kind_of(each) is kind and (each.metadata.namespace, each.metadata.name) == (namespace, name):

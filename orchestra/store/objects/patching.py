@@ -22,7 +22,7 @@ from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.strict import check_same_name, wrong_kind
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.recording import with_visible_reset
@@ -80,12 +80,12 @@ def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
 
 def patched(
     kind: Kind,
-    old: ApiObject,
+    old: UntypedObject,
     patch_type: str,
     patch: Any,
     how: WriteOptions = DEFAULT_OPTIONS,
     repeated: Sequence[str] = (),
-) -> ApiObject:
+) -> UntypedObject:
     """`old` with the patch applied to it, or to its form in `how.view`. `repeated` comes from read_patch().
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
@@ -105,7 +105,7 @@ def patched(
     return new if form is None else form.to_stored(new)
 
 
-def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
+def _untouched(old: UntypedObject, patch_type: str, patch: Any) -> list[str]:
     """Those of an object's spec and status that a merge patch or a strategic one leaves alone."""
     if patch_type == "json" or not isinstance(patch, dict) or any(str(key).startswith("$") for key in patch):
         return []
@@ -116,8 +116,8 @@ def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
 
 
 def patched_scale(
-    kind: Kind, old: ApiObject, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
-) -> ApiObject:
+    kind: Kind, old: UntypedObject, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
+) -> UntypedObject:
     """`old` with the replicas of its patched scale.
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
@@ -130,13 +130,13 @@ def patched_scale(
 
 
 def _patched(
-    old: ApiObject,
+    old: UntypedObject,
     type_: tuple[str, str],
     patch_type: str,
     patch: Any,
     how: WriteOptions,
     repeated: Sequence[str],
-) -> ApiObject:
+) -> UntypedObject:
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
     shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type, how)}
     if patch_type == "json":
@@ -172,7 +172,11 @@ def _patched(
 
 
 def _check_type(
-    old: ApiObject, stated: tuple[object, object], type_: tuple[str, str], patch_type: str, how: WriteOptions
+    old: UntypedObject,
+    stated: tuple[object, object],
+    type_: tuple[str, str],
+    patch_type: str,
+    how: WriteOptions,
 ) -> None:
     """Refuses a patched object whose apiVersion and kind, `stated`, are not `type_`. Raises: ApiError."""
     name = old.metadata.name
@@ -199,7 +203,7 @@ def _check_type(
         raise BadRequest(why)
 
 
-def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
+def _as_patched(old: UntypedObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
     """The JSON that a patch changes. Only a JSON patch can read managed fields; the others replace them."""
     if patch_type == "json":
         return (served_json if how.strict else to_json)(public(old))
@@ -225,7 +229,7 @@ def _judge(
         how.warn(remark)
 
 
-def _object(kind: Kind, name: str, body: dict[str, Any]) -> ApiObject:
+def _object(kind: Kind, name: str, body: dict[str, Any]) -> UntypedObject:
     obj, violations = from_json(kind.message, _content(body))
     if violations:
         raise invalid(kind.kind, name, violations)
@@ -236,7 +240,7 @@ def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
-def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
+def applied_manifest(obj: UntypedObject, form: Resource | None = None) -> dict[str, Any]:
     """The manifest passed to apply, with itself as its last-applied annotation."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Recorded as data, so that a key left out of a later apply is removed.
@@ -254,7 +258,7 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
     return manifest
 
 
-def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
+def _last_applied(obj: UntypedObject, manifest: dict[str, Any]) -> str:
     """The annotation from which the next apply learns which fields to remove. It needs names, not values.
 
     So the values of a Secret are left out, and long strings if the annotation would be too long.
@@ -291,7 +295,7 @@ def _without_long_texts(value: Any) -> Any:
     return [_without_long_texts(item) for item in value] if isinstance(value, list) else value
 
 
-def first_applied(obj: ApiObject, manifest: Mapping[str, Any]) -> ApiObject:
+def first_applied(obj: UntypedObject, manifest: Mapping[str, Any]) -> UntypedObject:
     """The object that a first apply creates: a copy of `obj` with the annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
@@ -302,8 +306,8 @@ def first_applied(obj: ApiObject, manifest: Mapping[str, Any]) -> ApiObject:
 
 
 def merged(
-    kind: Kind, current: ApiObject, manifest: Mapping[str, Any], form: Resource | None = None
-) -> ApiObject | None:
+    kind: Kind, current: UntypedObject, manifest: Mapping[str, Any], form: Resource | None = None
+) -> UntypedObject | None:
     """`current` with the changes between the last applied manifest and this one; None if there are none.
 
     Raises: BadRequest, Invalid.
@@ -331,7 +335,7 @@ def merged(
     return new
 
 
-def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
+def _forget_copied_requests(new: UntypedObject, current: UntypedObject, manifest: Mapping[str, Any]) -> None:
     """Removes from the new pod template the requests that are mere copies of limits which change.
 
     `templates.forget_copied_requests` explains why. Requests that the manifest states are kept.

@@ -8,7 +8,7 @@ from contextlib import suppress
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.slices import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.chain import Chain
 from orchestra.store.objects.committing import WriteConflict, Written, modified
@@ -18,7 +18,7 @@ from orchestra.store.objects.operations import Create, Write
 from orchestra.store.objects.pipeline import Pipeline, is_expected
 
 # Makes the request of one attempt from the stored object; None: nothing to write.
-Attempt = Callable[[ApiObject], Awaitable[Write | None]]
+Attempt = Callable[[UntypedObject], Awaitable[Write | None]]
 
 # A create is repeated when a generated name, port or address is taken, or a premise of admission has changed.
 CREATE_TRIES = 16
@@ -51,7 +51,7 @@ class Retrier:
             raise not_found(kind.resource, name)
         return kv
 
-    async def create(self, attempt: Callable[[], Awaitable[Create]]) -> ApiObject:
+    async def create(self, attempt: Callable[[], Awaitable[Create]]) -> UntypedObject:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()

@@ -7,7 +7,7 @@ from functools import partial
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, InternalError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
+from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
@@ -139,7 +139,7 @@ class ObjectStore(PodWriter):
                 except AlreadyExists:
                     continue
 
-    async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
+    async def converted(self, objects: Sequence[UntypedObject], form: Resource) -> Sequence[UntypedObject]:
         """Custom objects of any versions in the version `form`, as the API serves them; others as they are.
 
         It may call the definition's conversion webhook. An object that needs no change is not copied.
@@ -148,8 +148,8 @@ class ObjectStore(PodWriter):
         return objects if form.stored.is_built_in else await self._custom.converter.served(objects, form)
 
     async def converted_after_write(
-        self, objects: Sequence[ApiObject], form: Resource, warn: Callable[[str], None]
-    ) -> Sequence[ApiObject]:
+        self, objects: Sequence[UntypedObject], form: Resource, warn: Callable[[str], None]
+    ) -> Sequence[UntypedObject]:
         """converted(), for the answer to a write that has taken effect and therefore must not fail.
 
         If the conversion fails, it warns and returns the objects with nothing but their metadata.
@@ -160,7 +160,7 @@ class ObjectStore(PodWriter):
             warn(f"the request has taken effect, but its answer has only metadata: {error.message}")
             return [form.adopt(type(obj)(metadata=obj.metadata)) for obj in objects]
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
         """Reads one object. Raises: NotFound."""
         return self.decoder.decode(kind, await self._retrier.read(kind, namespace, name))
 

@@ -13,7 +13,7 @@ from orchestra.base.pauses import LONG_BYTES, weight
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
-from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import EVENT, SERVICE, Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 # Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
-Make = Callable[[ApiObject, WriteOptions], ApiObject | None]
+Make = Callable[[UntypedObject, WriteOptions], UntypedObject | None]
 
 
 class Writer:
@@ -108,7 +108,7 @@ class Writer:
 
         return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
 
-    def _in_version(self, kind: Kind, how: WriteOptions, obj: ApiObject = None) -> WriteOptions:
+    def _in_version(self, kind: Kind, how: WriteOptions, obj: UntypedObject = None) -> WriteOptions:
         """For a custom kind, the options with a view. Raises: NotFound if it is not defined."""
         if kind.is_built_in:
             return how
@@ -123,12 +123,12 @@ class Writer:
         """A fresh uid."""
         return uuid4_of(self.rng.getrandbits(128))
 
-    def _with_identity(self, obj: ApiObject) -> ApiObject:
+    def _with_identity(self, obj: UntypedObject) -> UntypedObject:
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
-        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
-    ) -> ApiObject:
+        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> UntypedObject:
         """Creates an object, with defaults.
 
         Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
@@ -149,12 +149,12 @@ class Writer:
 
     async def update(
         self,
-        obj: ApiObject,
+        obj: UntypedObject,
         *,
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Replaces an object, or a subresource of it such as "status".
 
         If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
@@ -163,7 +163,7 @@ class Writer:
         namespace, name = namespaced_name(kind, obj)
         how = self._in_version(kind, how, obj)
 
-        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
             wanted = copy_of(obj)
             if how.strict:
                 if wanted.metadata.resourceVersion == "0":
@@ -176,12 +176,12 @@ class Writer:
 
     async def put(
         self,
-        obj: ApiObject,
+        obj: UntypedObject,
         *,
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> tuple[ApiObject, bool]:
+    ) -> tuple[UntypedObject, bool]:
         """update(), which creates a missing object if its kind allows that. Returns also whether it did."""
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
@@ -204,12 +204,12 @@ class Writer:
         kind: Kind,
         namespace: str,
         name: str,
-        change: Callable[[ApiObject], bool | None],
+        change: Callable[[UntypedObject], bool | None],
         *,
         subresource: str = "",
         uid: str = "",
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
 
         Writes nothing if `change` returns False.
@@ -217,7 +217,7 @@ class Writer:
         NotFound.
         """
 
-        def make(old: ApiObject, _: WriteOptions) -> ApiObject | None:
+        def make(old: UntypedObject, _: WriteOptions) -> UntypedObject | None:
             lifecycle.check_same_object(kind, old.metadata, uid)
             new = copy_of(old)
             return None if change(new) is False else new
@@ -236,8 +236,8 @@ class Writer:
         pipelined: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
-    ) -> ApiObject:
-        async def request(old: ApiObject) -> Update | None:
+    ) -> UntypedObject:
+        async def request(old: UntypedObject) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(
                     kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
@@ -260,7 +260,7 @@ class Writer:
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Patches an object or a subresource of it, such as "status" or "scale". Returns the whole object.
 
         patch_type: "merge" (RFC 7386), "json" (RFC 6902) or "strategic".
@@ -275,7 +275,7 @@ class Writer:
         size = LONG_BYTES + 1 if may_copy else weight(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
-        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
             return patched(kind, old, patch_type, body, how, repeated)
 
         # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
@@ -303,7 +303,7 @@ class Writer:
         how = self._in_version(kind, how)
         scaling.check_scalable(how.view or kind, name)
 
-        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
             return scaling.scaled(old, scale, current_replicas, how.view)
 
@@ -318,7 +318,7 @@ class Writer:
         options: meta.DeleteOptions | None = None,
         *,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> tuple[ApiObject, bool]:
+    ) -> tuple[UntypedObject, bool]:
         """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
 
         Returns its last state, and whether it is gone.
@@ -326,7 +326,7 @@ class Writer:
         """
         dry_run = deleting.is_dry_run(options)
 
-        async def request(old: ApiObject) -> Delete:
+        async def request(old: UntypedObject) -> Delete:
             its = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
             return Delete(kind, copy_of(old), old, "", dry_run, its, options)
 
@@ -348,7 +348,7 @@ class Writer:
         options: meta.DeleteOptions | None = None,
         *,
         how: WriteOptions = DEFAULT_OPTIONS,
-        deleted: Callable[[ApiObject], None] | None = None,
+        deleted: Callable[[UntypedObject], None] | None = None,
     ) -> int:
         """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching.
 
@@ -372,17 +372,17 @@ class Writer:
         return self._custom.reader.filter(form, namespace, labels, fields)
 
     async def allocate(
-        self, kind: Kind, namespace: str, name: str, plan: Callable[[ApiObject], Awaitable[Claims]]
-    ) -> ApiObject:
+        self, kind: Kind, namespace: str, name: str, plan: Callable[[UntypedObject], Awaitable[Claims]]
+    ) -> UntypedObject:
         """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
 
-        async def request(old: ApiObject) -> Allocate:
+        async def request(old: UntypedObject) -> Allocate:
             new = copy_of(old)
             return Allocate(kind, new, old, "allocation", claims=await plan(new), is_reviewed=True)
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
 
-    async def repair_cluster_ips(self, namespace: str, name: str) -> ApiObject:
+    async def repair_cluster_ips(self, namespace: str, name: str) -> UntypedObject:
         """Gives a stored Service the addresses and IPAddresses that it lacks. Raises: Forbidden, NotFound."""
         return await self.allocate(SERVICE, namespace, name, self._cluster_ips.repair)
 
@@ -410,7 +410,7 @@ class Writer:
         raise modified(EVENT, name)
 
 
-def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
+def namespaced_name(kind: Kind, obj: UntypedObject) -> tuple[str, str]:
     """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
     namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
     return (namespace if kind.namespaced else ""), obj.metadata.name

@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from orchestra.client.types import ObjectList, Outcome, PatchType, Propagation, WatchEvent
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.pb import autoscaling
 
 
@@ -19,7 +19,7 @@ class Door(Protocol):
     A door may return objects that it shares with others, so a test copies an object before it changes it.
     """
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject: ...
+    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject: ...
 
     async def list(
         self,
@@ -43,15 +43,17 @@ class Door(Protocol):
         bookmarks: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[WatchEvent]]: ...
 
-    async def create(self, obj: ApiObject, *, dry_run: bool = False) -> ApiObject: ...
+    async def create(self, obj: UntypedObject, *, dry_run: bool = False) -> UntypedObject: ...
 
-    async def update(self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False) -> ApiObject: ...
+    async def update(
+        self, obj: UntypedObject, *, subresource: str = "", dry_run: bool = False
+    ) -> UntypedObject: ...
 
     async def patch(
         self, kind: Kind, namespace: str, name: str, patch: bytes, type: PatchType, *, dry_run: bool = False
-    ) -> ApiObject: ...
+    ) -> UntypedObject: ...
 
-    async def apply(self, obj: ApiObject, *, dry_run: bool = False) -> tuple[ApiObject, Outcome]: ...
+    async def apply(self, obj: UntypedObject, *, dry_run: bool = False) -> tuple[UntypedObject, Outcome]: ...
 
     async def delete(
         self,
@@ -62,7 +64,7 @@ class Door(Protocol):
         propagation: Propagation = "Background",
         uid: str | None = None,
         dry_run: bool = False,
-    ) -> tuple[ApiObject, bool]: ...
+    ) -> tuple[UntypedObject, bool]: ...
 
     async def delete_collection(self, kind: Kind, namespace: str = "", *, labels: str = "") -> int: ...
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 import pytest
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, ApiObject, Kind
+from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind, UntypedObject
 from tests.contract.apis.door import Door
 from tests.unit.store.samples import NAMED_BY_SPEC
 
@@ -45,28 +45,28 @@ def place(kind: Kind) -> str:
     return "default" if kind.namespaced else ""
 
 
-def names(objects: Iterable[ApiObject]) -> list[str]:
+def names(objects: Iterable[UntypedObject]) -> list[str]:
     return [obj.metadata.name for obj in objects]
 
 
-def own_labels(obj: ApiObject) -> dict[str, str]:
+def own_labels(obj: UntypedObject) -> dict[str, str]:
     """Returns the labels without the one that the server gives to every Namespace."""
     return {key: value for key, value in obj.metadata.labels.items() if key != "kubernetes.io/metadata.name"}
 
 
-def annotated(obj: ApiObject, **annotations: str) -> ApiObject:
+def annotated(obj: UntypedObject, **annotations: str) -> UntypedObject:
     """Returns a copy of the object that has these annotations too."""
     copy = copy_of(obj)
     copy.metadata.annotations.update(annotations)
     return copy
 
 
-async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> ApiObject:
+async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> UntypedObject:
     """Merges labels or annotations into a stored object."""
     return await door.patch(kind, place(kind), name, json.dumps({"metadata": metadata}).encode(), "merge")
 
 
-async def remove(door: Door, kind: Kind, name: str) -> ApiObject:
+async def remove(door: Door, kind: Kind, name: str) -> UntypedObject:
     """Deletes an object and returns its last state. For a Namespace it also does the controller's part."""
     obj, removed = await door.delete(kind, place(kind), name)
     assert removed == (kind is not NAMESPACE), f"{kind.kind} {name}: removed is {removed}"

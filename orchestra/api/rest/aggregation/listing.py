@@ -5,14 +5,14 @@ from typing import Any
 
 from orchestra.api.rest.calls import Route
 from orchestra.objects.aggregation import Listed, priorities, takes_over
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
 
 # The routes of each version of each group. A version that another server has is None.
 Merged = Mapping[str, Mapping[str, Sequence[Route] | None]]
 
 
-def merged(own: Merged, services: Mapping[str, ApiObject], only: str | None = None) -> Merged:
+def merged(own: Merged, services: Mapping[str, UntypedObject], only: str | None = None) -> Merged:
     """Returns all groups or only one, in the order of the APIServices' priorities."""
     groups = {name: dict(versions) for name, versions in own.items()}
     for spec in (each.spec for each in services.values() if takes_over(each)):

@@ -12,7 +12,7 @@ from orchestra.api.rest.calls import SILENCE_SECONDS, Call
 from orchestra.api.rest.pods.exchange import end_to_end, escaped, passed_headers, splice
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.aggregation import EXTRA_PREFIX, GROUP_HEADER, UID_HEADER, USER_HEADER
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import User
 from orchestra.store.objects.remote import RemoteError, aggregated_server
@@ -22,7 +22,7 @@ _WHOLE_BYTES: Final = 256 << 10
 _REDIRECTED: Final = "the backend attempted to redirect this request, which is not permitted"
 
 
-async def pass_on(call: Call, pools: Pools, service: ApiObject, *, is_stream: bool) -> None:
+async def pass_on(call: Call, pools: Pools, service: UntypedObject, *, is_stream: bool) -> None:
     """Streams the server's response to the client. Raises: ApiError, and ConnectionError if it breaks off."""
     request = call.request
     sending = await _sending(call)

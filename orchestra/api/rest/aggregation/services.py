@@ -20,7 +20,7 @@ from orchestra.objects.aggregation import (
     takes_over,
     why_unavailable,
 )
-from orchestra.objects.kinds import API_SERVICE, ApiObject
+from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 
@@ -42,13 +42,13 @@ class Aggregator:
         self._recent: frozenset[str] = frozenset()
         self._recent_at = -_RECENT_SECONDS
 
-    async def services(self) -> Mapping[str, ApiObject]:
+    async def services(self) -> Mapping[str, UntypedObject]:
         """Reads all APIServices, by name. Raises: ApiError."""
         found = {each.metadata.name: each for each in (await self._objects.list(API_SERVICE)).items}
         self._recent = frozenset(name for name, each in found.items() if is_aggregated(each))
         return found
 
-    async def find(self, group: str, version: str, *, is_served: bool = False) -> ApiObject | None:
+    async def find(self, group: str, version: str, *, is_served: bool = False) -> UntypedObject | None:
         """Returns the APIService to whose server a version of a group belongs, or None. Raises: ApiError.
 
         `is_served` says that the master has it too, so that a request should not cost another read.
@@ -69,7 +69,7 @@ class Aggregator:
             return None
         return service if takes_over(service) else None
 
-    def route(self, call: Call, service: ApiObject, own: Handler) -> Route:
+    def route(self, call: Call, service: UntypedObject, own: Handler) -> Route:
         """Returns the route of a request that is passed on. `own` is what the master would answer it with."""
         target = call.target
         own_route = getattr(call, "route", None)
@@ -86,7 +86,7 @@ class Aggregator:
         return Route(*path, "", None, bool(target.namespace), handlers, is_stream=is_stream, rights=_selected)
 
     async def pass_on(
-        self, call: Call, service: ApiObject, own: Handler, *, is_stream: bool = False
+        self, call: Call, service: UntypedObject, own: Handler, *, is_stream: bool = False
     ) -> Reply | None:
         """Lets the server of an APIService answer a request that has passed the gate. Raises: ApiError.
 
@@ -103,7 +103,7 @@ class Aggregator:
             return await own(call)
         return None
 
-    def documents(self, services: Mapping[str, ApiObject]) -> Mapping[str, Documents]:
+    def documents(self, services: Mapping[str, UntypedObject]) -> Mapping[str, Documents]:
         """Takes all APIServices, and returns the documents of the available ones, which it keeps current."""
         before, self._documents = self._documents, {}
         for name, service in services.items():

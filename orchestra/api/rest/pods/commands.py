@@ -14,7 +14,7 @@ from orchestra.api.rest.pods.channels import Channel, serve
 from orchestra.api.rest.pods.spdy_link import OPEN_SECONDS, SpdyLink, choose_version, switched
 from orchestra.api.rest.pods.websockets import V4, V5, WebSocketLink, choose_protocol, is_websocket
 from orchestra.base.errors import ApiError, BadRequest
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
@@ -80,7 +80,7 @@ class Commands:
         await over(request, _Session(self._pod_streams, asked, protocol, {*wanted, _ERROR}))
 
 
-async def placed_pod(objects: ObjectStore, call: Call) -> ApiObject:
+async def placed_pod(objects: ObjectStore, call: Call) -> UntypedObject:
     """Reads the pod of a request. Raises: NotFound, and BadRequest if it is on no node."""
     pod = await find_pod(objects, call.target.namespace, call.target.name)
     if not pod.spec.nodeName:
@@ -88,7 +88,7 @@ async def placed_pod(objects: ObjectStore, call: Call) -> ApiObject:
     return pod
 
 
-def _takes_input(pod: ApiObject, name: str) -> bool:
+def _takes_input(pod: UntypedObject, name: str) -> bool:
     spec = pod.spec
     ephemeral = (each.ephemeralContainerCommon for each in spec.ephemeralContainers)
     containers = (*spec.containers, *spec.initContainers, *ephemeral)

@@ -20,7 +20,7 @@ from orchestra.control.controllers.sleep.sleepers import Sleepers
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, ApiObject
+from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, UntypedObject
 from orchestra.objects.workloads.sleeping import HOLD_SECONDS, is_waiting, waking_replicas
 from orchestra.store.objects.remote import routine
 
@@ -35,7 +35,7 @@ _BY_BACKEND: Final = "backend"
 _KEPT_CHARS_MAX: Final = 1024
 
 
-def _backend(api: ApiObject) -> list[str]:
+def _backend(api: UntypedObject) -> list[str]:
     return [f"{api.spec.service.namespace}/{api.spec.service.name}"] if api.spec.HasField("service") else []
 
 
@@ -66,13 +66,13 @@ class AvailabilityReconciler:
         """Every APIService."""
         return [each.metadata.name for each in self._named.list()]
 
-    def _api_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _api_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self.queue.add((old if new is None else new).metadata.name)
 
-    def _slice_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _slice_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         self._queue_users(*service_of(old if new is None else new))
 
-    def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         metadata = (old if new is None else new).metadata
         self._queue_users(f"{metadata.namespace}/{metadata.name}")
 
@@ -128,6 +128,6 @@ class AvailabilityReconciler:
         await self._write(api, PASSED)
         return Outcome(_CHECK_NS)
 
-    async def _write(self, api: ApiObject, verdict: Verdict) -> None:
+    async def _write(self, api: UntypedObject, verdict: Verdict) -> None:
         if set_verdict(changed := copy_of(api), verdict, self._clock.wall_ns()):
             await self._writes.update(api.metadata.name, changed, "status")

@@ -12,7 +12,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.aggregation import Listed, json_object, parse_resources
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import autoscaling, meta
 from orchestra.store.objects.remote import (
     AS_AGGREGATOR,
@@ -86,7 +86,7 @@ class Client:
         self._remote = remote
         self._hanging: set[Server] = set()
 
-    async def kinds(self, api: ApiObject) -> tuple[RemoteKind, ...]:
+    async def kinds(self, api: UntypedObject) -> tuple[RemoteKind, ...]:
         """Asks the server of an APIService for its kinds."""
         server = aggregated_server(api)
         group = api.spec.group

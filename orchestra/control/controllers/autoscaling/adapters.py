@@ -16,7 +16,7 @@ from orchestra.control.controllers.contract import ControllerContext, Key
 from orchestra.control.controllers.plans.autoscaling.model import Reading, source_of
 from orchestra.control.controllers.plans.autoscaling.pacing import SYNC_SECONDS
 from orchestra.objects.aggregation import is_aggregated, is_available, json_object, why_unavailable
-from orchestra.objects.kinds import API_SERVICE, ApiObject
+from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import autoscaling_v2 as v2
@@ -98,7 +98,7 @@ class Adapters:
             self._answered(key)
             await asyncio.sleep(SYNC_SECONDS)
 
-    def _service(self, api: str) -> ApiObject:
+    def _service(self, api: str) -> UntypedObject:
         group = f"{api}.metrics.k8s.io"
         named = (self.services.get("", f"{version}.{group}") for version in _VERSIONS[api])
         found = [each for each in named if each is not None and is_aggregated(each)]

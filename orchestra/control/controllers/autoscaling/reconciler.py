@@ -30,7 +30,7 @@ from orchestra.control.controllers.plans.pods import is_active, pod_matters
 from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.runner import Controller
 from orchestra.control.controllers.writes import OwnWrites
-from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, ApiObject, kind_of
+from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, UntypedObject, kind_of
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.sleeping import ASLEEP
 from orchestra.pb import autoscaling, core
@@ -90,7 +90,7 @@ class AutoscalersReconciler:
         """Every autoscaler."""
         return [key_of(each) for each in self._autoscalers.list()]
 
-    def _autoscaler_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _autoscaler_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if old is None or new is None or old.spec != new.spec:
             self.queue.add(key_of(new or old))
 
@@ -98,7 +98,7 @@ class AutoscalersReconciler:
         if pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
-    def _target_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _target_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
             namespace, name = key_of(new or old)
             place = f"{namespace}/{kind_of(new or old).kind}/{name}"

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.patterns import lazy_pattern
 from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability, is_built_in
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.proxy_targets import ready_endpoints
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, discovery
@@ -29,7 +29,7 @@ PASSED: Final = Verdict(True, "Passed", "all checks passed")
 
 
 def verdict_without_asking(
-    api: ApiObject, service: core.Service | None, slices: Sequence[discovery.EndpointSlice]
+    api: UntypedObject, service: core.Service | None, slices: Sequence[discovery.EndpointSlice]
 ) -> Verdict | None:
     """Returns what the cluster's objects tell, or None if only the server can."""
     if not api.spec.HasField("service"):
@@ -53,7 +53,7 @@ def verdict_without_asking(
     return None
 
 
-def set_verdict(api: ApiObject, verdict: Verdict, now_ns: int) -> bool:
+def set_verdict(api: UntypedObject, verdict: Verdict, now_ns: int) -> bool:
     """Puts a verdict into the status, and returns whether that has changed anything worth a write."""
     status = str(verdict.is_available)
     message = verdict.message[:_MESSAGE_CHARS_MAX]

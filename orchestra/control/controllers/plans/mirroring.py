@@ -16,7 +16,7 @@ from orchestra.control.controllers.plans.endpoints import (
 )
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.copying import copy_field, copy_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.pb import core, discovery
@@ -34,7 +34,7 @@ _ADDRESS_FIELDS = ("hostname", "nodeName", "targetRef")
 _PORT_FIELDS = ("name", "port", "protocol", "appProtocol")
 
 
-def _copy(fields: Sequence[str], target: ApiObject, source: ApiObject) -> None:
+def _copy(fields: Sequence[str], target: UntypedObject, source: UntypedObject) -> None:
     for field in fields:
         if getattr(source, field) != "":
             copy_field(field, target, source)

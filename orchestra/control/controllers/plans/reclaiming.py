@@ -10,7 +10,7 @@ from typing import Final, Literal, TypeAlias
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 
@@ -27,7 +27,7 @@ class Step:
     """At most one write and one event. The write fails if `obj` has changed since it was read."""
 
     verb: Literal["", "create", "update", "status", "delete"] = ""
-    obj: ApiObject = None
+    obj: UntypedObject = None
     event: Event | None = None
 
 
@@ -153,7 +153,7 @@ def _phase(volume: storage.PersistentVolume, phase: str, message: str, now_ns: i
     return Step("status", changed, ("Normal", phase, message) if message else None)
 
 
-def with_finalizer(obj: ApiObject, finalizer: str) -> ApiObject:
+def with_finalizer(obj: UntypedObject, finalizer: str) -> UntypedObject:
     """A copy that has the finalizer."""
     changed = copy_of(obj)
     if finalizer not in obj.metadata.finalizers:
@@ -161,21 +161,21 @@ def with_finalizer(obj: ApiObject, finalizer: str) -> ApiObject:
     return changed
 
 
-def without_finalizer(obj: ApiObject, finalizer: str) -> ApiObject:
+def without_finalizer(obj: UntypedObject, finalizer: str) -> UntypedObject:
     """A copy that lacks the finalizer, which the object has."""
     changed = copy_of(obj)
     changed.metadata.finalizers.remove(finalizer)
     return changed
 
 
-def with_annotation(obj: ApiObject, key: str, value: str) -> ApiObject:
+def with_annotation(obj: UntypedObject, key: str, value: str) -> UntypedObject:
     """A copy that has the annotation."""
     changed = copy_of(obj)
     changed.metadata.annotations[key] = value
     return changed
 
 
-def without_annotations(obj: ApiObject, *keys: str) -> ApiObject:
+def without_annotations(obj: UntypedObject, *keys: str) -> UntypedObject:
     """A copy that lacks the annotations."""
     changed = copy_of(obj)
     for key in keys:

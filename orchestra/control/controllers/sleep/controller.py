@@ -31,7 +31,7 @@ from orchestra.objects.kinds import (
     REPLICA_SET,
     SERVICE,
     VALIDATING_WEBHOOK_CONFIGURATION,
-    ApiObject,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER, wake, waking_replicas
@@ -103,7 +103,7 @@ class SleepReconciler:
         """Every workload that may sleep."""
         return list(self._sleepers.by_uid)
 
-    def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         name = (old if new is None else new).metadata.name
         had_old = bool(self._old_nodes)
         self._serving_nodes.discard(name)
@@ -119,17 +119,17 @@ class SleepReconciler:
             for uid in self.all_keys():
                 self.queue.add(uid)
 
-    def _configuration_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _configuration_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         for hook in (hook for each in (old, new) if each is not None for hook in each.webhooks):
             service = hook.clientConfig.service
             for sleeper in self._sleepers.behind((service.namespace, service.name)):
                 self.queue.add(sleeper.workload.metadata.uid)
 
-    def _pod_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _pod_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if (sleeper := self._sleepers.of_pod(old if new is None else new)) is not None:
             self.queue.add(sleeper.workload.metadata.uid)
 
-    def _slice_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def _slice_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         changed = old if new is None else new
         for service in service_of(changed):
             for sleeper in self._sleepers.behind((changed.metadata.namespace, service.partition("/")[2])):
@@ -239,7 +239,7 @@ class SleepReconciler:
             answer=self.surveys.take(uid),
         )
 
-    async def _scale(self, workload: ApiObject, change: Callable[[ApiObject], bool]) -> None:
+    async def _scale(self, workload: UntypedObject, change: Callable[[UntypedObject], bool]) -> None:
         """Keeps the manager of spec.replicas, whose next server-side apply would otherwise conflict."""
         its = workload.metadata
         how = WriteOptions(keeps_managers=True)
@@ -248,10 +248,10 @@ class SleepReconciler:
         )
         self._writes.expect(its.uid, changed)
 
-    async def _put_to_sleep(self, workload: ApiObject) -> None:
+    async def _put_to_sleep(self, workload: UntypedObject) -> None:
         idle = workload.metadata.annotations[SLEEP_AFTER]
 
-        def change(live: ApiObject) -> bool:
+        def change(live: UntypedObject) -> bool:
             if live.spec != workload.spec or live.metadata.annotations.get(SLEEP_AFTER) != idle:
                 raise Conflict(f'"{live.metadata.name}" has changed since it was found idle')
             live.metadata.annotations[ASLEEP] = str(live.spec.replicas)
@@ -263,7 +263,7 @@ class SleepReconciler:
             workload, "Normal", "FellAsleep", f"Scaled to 0 after {idle} without a connection"
         )
 
-    async def _wake(self, workload: ApiObject, observed: SleepObserved) -> None:
+    async def _wake(self, workload: UntypedObject, observed: SleepObserved) -> None:
         await self._scale(workload, wake)
         cause = "for a connection" if observed.is_used else "because it may not sleep any more"
         self._recorder.record(workload, "Normal", "Woke", f"Scaled to {waking_replicas(workload)} {cause}")

@@ -17,8 +17,8 @@ from orchestra.objects.kinds import (
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     SERVICE,
-    ApiObject,
     Kind,
+    UntypedObject,
     kind_of,
 )
 from orchestra.objects.validation.sleeping import SLEEPING_KINDS, parse_idle_ns
@@ -32,7 +32,7 @@ class Sleeper:
     """A workload that sleeps or may do so."""
 
     kind: Kind
-    workload: ApiObject
+    workload: UntypedObject
     # The Services that select its template, by name, and whether each has an address.
     services: dict[str, bool] = field(default_factory=dict)
     # A connection waits for it, and the controller has not yet dealt with that.
@@ -41,7 +41,7 @@ class Sleeper:
     is_dozing: bool = False
 
 
-def idle_ns_of(kind: Kind, workload: ApiObject) -> int:
+def idle_ns_of(kind: Kind, workload: UntypedObject) -> int:
     """The idle time after which a workload is to sleep, or 0 if it is not to."""
     text = workload.metadata.annotations.get(SLEEP_AFTER)
     # A Deployment copies its annotations to its ReplicaSets.
@@ -100,7 +100,7 @@ class Sleepers:
             return False
         return sleeper.is_dozing or is_deleting(pod) or bool(waking_replicas(sleeper.workload))
 
-    def event_subject(self, obj: ApiObject) -> str:
+    def event_subject(self, obj: UntypedObject) -> str:
         """The limits that an event about an object counts against, if it belongs to a sleeper, or "".
 
         Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
@@ -130,7 +130,7 @@ class Sleepers:
         for name in sleeper.services:
             self.on_service((sleeper.workload.metadata.namespace, name))
 
-    def _workload_changed(self, kind: Kind, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _workload_changed(self, kind: Kind, old: UntypedObject | None, new: UntypedObject | None) -> None:
         may_sleep = (
             new is not None
             and (waking_replicas(new) or (new.spec.replicas and idle_ns_of(kind, new)))
@@ -142,7 +142,7 @@ class Sleepers:
         elif sleeper is not None:
             self._drop(sleeper)
 
-    def _keep(self, sleeper: Sleeper, new: ApiObject) -> None:
+    def _keep(self, sleeper: Sleeper, new: UntypedObject) -> None:
         old = sleeper.workload
         uid = new.metadata.uid
         namespace = new.metadata.namespace

@@ -10,7 +10,7 @@ from orchestra.control.controllers.plans import backoff
 from orchestra.control.controllers.plans.backoff import NONE, BackoffState
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.control.controllers.workloads.dependents import Dependents
-from orchestra.objects.kinds import NODE, ApiObject
+from orchestra.objects.kinds import NODE, UntypedObject
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -29,7 +29,7 @@ class PodBackoff:
         self,
         context: ControllerContext,
         dependents: Dependents,
-        wanted: Callable[[ApiObject], int],
+        wanted: Callable[[UntypedObject], int],
         recorder: Recorder,
     ) -> None:
         self._nodes = context.informers.of(NODE)
@@ -44,7 +44,7 @@ class PodBackoff:
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
 
-    def of(self, owner: ApiObject) -> BackoffState:
+    def of(self, owner: UntypedObject) -> BackoffState:
         """The present state of an owner. One that wants no pods starts afresh."""
         uid = owner.metadata.uid
         now_ns = self._clock.monotonic_ns()
@@ -63,13 +63,13 @@ class PodBackoff:
             self._states[uid] = state
         return state
 
-    def hold(self, owner: ApiObject, count: int) -> None:
+    def hold(self, owner: UntypedObject, count: int) -> None:
         """Stores how many pods the plan holds back: fewer than before if the owner was scaled down."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)
 
-    def next_ns(self, owner: ApiObject) -> int | None:
+    def next_ns(self, owner: UntypedObject) -> int | None:
         """When to reconcile the owner again because of its back-off; monotonic."""
         return backoff.next_ns(self._states.get(owner.metadata.uid, NONE))
 
@@ -93,7 +93,7 @@ class PodBackoff:
                 # No event will discard it: the cache has shown the end already.
                 self._deleting.discard(metadata.uid)
 
-    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if old is None or self._context.is_waiting:
             return
         if new is None:
@@ -114,7 +114,7 @@ class PodBackoff:
         if owner is not None:
             self._ended(owner, new if new is not None else old)
 
-    def _ended(self, owner: ApiObject, pod: core.Pod) -> None:
+    def _ended(self, owner: UntypedObject, pod: core.Pod) -> None:
         """Counts the pod if it has ended early, and records an event when the owner begins to wait."""
         node = self._nodes.get("", pod.spec.nodeName) if pod.spec.nodeName else None
         if not backoff.ended_early(pod, node, self._clock.wall_ns()):

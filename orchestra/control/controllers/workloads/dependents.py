@@ -13,7 +13,7 @@ from orchestra.control.controllers.plans.ownership import (
     selector_of,
 )
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.informer import BY_CONTROLLER
 
 # The index of objects without a controller, by namespace.
@@ -22,7 +22,7 @@ _ORPHANS = "orphans"
 _ADOPTING = "adopting"
 
 
-def _orphan_namespace(obj: ApiObject) -> Iterable[str]:
+def _orphan_namespace(obj: UntypedObject) -> Iterable[str]:
     return () if controller_of(obj.metadata) else (obj.metadata.namespace,)
 
 
@@ -41,8 +41,8 @@ class Dependents:
         dependent_kind: Kind,
         queue: WorkQueue[Key],
         writes: OwnWrites[Key],
-        matters: Callable[[ApiObject | None, ApiObject | None], bool] = lambda old, new: True,
-        adopts: Callable[[ApiObject], bool] = lambda owner: True,
+        matters: Callable[[UntypedObject | None, UntypedObject | None], bool] = lambda old, new: True,
+        adopts: Callable[[UntypedObject], bool] = lambda owner: True,
     ) -> None:
         self.owners = context.informers.of(kind)
         self.cache = context.informers.of(dependent_kind)
@@ -55,11 +55,11 @@ class Dependents:
         self.owners.subscribe(self._owner_changed)
         self.cache.subscribe(self._dependent_changed)
 
-    def of(self, owner: ApiObject) -> list[ApiObject]:
+    def of(self, owner: UntypedObject) -> list[UntypedObject]:
         """The objects that an owner controls, and the orphans that its selector matches."""
         return self.cache.by_index(BY_CONTROLLER, owner.metadata.uid) + self.orphans_for(owner)
 
-    def orphans_for(self, owner: ApiObject) -> list[ApiObject]:
+    def orphans_for(self, owner: UntypedObject) -> list[UntypedObject]:
         """The objects without a controller that an owner's selector matches."""
         orphans = self.cache.by_index(_ORPHANS, owner.metadata.namespace)
         if not orphans:
@@ -67,7 +67,7 @@ class Dependents:
         selector = selector_of(owner)
         return [obj for obj in orphans if selector.matches(obj.metadata.labels)]
 
-    def owner_of(self, dependent: ApiObject) -> ApiObject | None:
+    def owner_of(self, dependent: UntypedObject) -> UntypedObject | None:
         """The owner that controls an object, None if it has none of this kind."""
         key = self._owner_key(dependent)
         owner = self.owners.get(*key) if key is not None else None
@@ -76,18 +76,18 @@ class Dependents:
             return None
         return owner
 
-    def _owner_key(self, dependent: ApiObject) -> Key | None:
+    def _owner_key(self, dependent: UntypedObject) -> Key | None:
         controller = controller_of(dependent.metadata)
         if controller is None or controller.kind != self.owners.kind.kind:
             return None
         return dependent.metadata.namespace, controller.name
 
-    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         changed = new if new is not None else old
         if changed is not None:
             self._queue.add(key_of(changed))
 
-    def _dependent_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _dependent_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         """Queues the old and the new owner; for an orphan every workload that could adopt it."""
         if not self.owners:
             return
@@ -110,7 +110,7 @@ class Dependents:
                 if selector_of(owner).matches(orphan.metadata.labels):
                     self._queue.add(key_of(owner))
 
-    async def claim(self, owner: ApiObject, claim: Claim[ApiObject]) -> None:
+    async def claim(self, owner: UntypedObject, claim: Claim[UntypedObject]) -> None:
         """Adopts and releases.
 
         Raises: Conflict when the owner is being deleted, or another controller was first.

@@ -28,7 +28,7 @@ from orchestra.control.edge.certificates.ledger import Ledger
 from orchestra.control.edge.certificates.ordering import Orders, Resolve
 from orchestra.control.edge.certificates.plan import Held, Wanted
 from orchestra.control.edge.edge import Edge
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, Standing, is_at_home
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
@@ -103,7 +103,7 @@ class Keeper:
         self._retried.add(key)
         self.queue.add(key)
 
-    def secret_changed(self, old: ApiObject, new: ApiObject) -> None:
+    def secret_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         """A handler for the Secrets' informer."""
         its = (old if new is None else new).metadata
         key = its.namespace, its.name

@@ -15,7 +15,7 @@ from orchestra.control.edge.certificates.askers import Asker, Askers, Ref
 from orchestra.control.edge.certificates.keeper import Keeper
 from orchestra.control.edge.certificates.standings import StandingsReconciler
 from orchestra.control.edge.edge import Edge
-from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, ApiObject, Kind
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, Kind, UntypedObject
 from orchestra.objects.network import gateways, ingress_classes
 from orchestra.store.informer import Informer
 
@@ -24,7 +24,7 @@ _GATEWAY = "Gateway"
 _GATEWAY_CLASS = "GatewayClass"
 
 
-def _spec(obj: ApiObject | None) -> dict[str, object]:
+def _spec(obj: UntypedObject | None) -> dict[str, object]:
     spec = None if obj is None else json.loads(obj.content or b"{}").get("spec")
     return spec if isinstance(spec, dict) else {}
 
@@ -99,7 +99,7 @@ class _Follower:
         await self._read_changed()
         tasks.start("follower", self._run)
 
-    def _object_changed(self, kind: str, old: ApiObject, new: ApiObject | None) -> None:
+    def _object_changed(self, kind: str, old: UntypedObject, new: UntypedObject | None) -> None:
         members = kind.removesuffix("Class")
         if kind == members:
             changed = [old if new is None else new]
@@ -122,7 +122,7 @@ class _Follower:
             await asyncio.sleep(0)
         self._has_changes.clear()
 
-    def _wishes(self, ref: Ref, obj: ApiObject) -> wishes.Wishes:
+    def _wishes(self, ref: Ref, obj: UntypedObject) -> wishes.Wishes:
         if ref.kind == INGRESS.kind:
             served = ingress_classes.served_names(self._caches[INGRESS_CLASS.kind].list())
             return wishes.of_ingress(obj, ingress_classes.class_of(obj) in served)

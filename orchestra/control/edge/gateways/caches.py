@@ -7,7 +7,7 @@ from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.outlines import compact
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
@@ -47,7 +47,7 @@ async def run_with_caches(objects: ObjectStore, kinds: Collection[str], name: st
         unfollow()
 
 
-def _outline(obj: ApiObject) -> ApiObject:
+def _outline(obj: UntypedObject) -> UntypedObject:
     outline = copy_of(obj)
     outline.metadata.annotations.pop(LAST_APPLIED, None)
     return compact(outline)

@@ -32,7 +32,7 @@ from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.writing import OWN_CLASS, StatusReconciler, own_class, service_name
 from orchestra.control.edge.services import is_ours
 from orchestra.control.edge.tls_secrets import Checked
-from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
 from orchestra.store.informer import Informer
 
 log = get_logger("gateways")
@@ -165,7 +165,7 @@ class _Planning:
         secrets = self._edge.secrets
         return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
 
-    def _object_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _object_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
         ref = _ref(kind, old, new)
         if kind == GATEWAY and old is None:
             self._by_service[ref.namespace, service_name(ref.name)] = ref
@@ -177,10 +177,10 @@ class _Planning:
         elif kind not in (GRANT, TLS_POLICY):
             self._queue.add(ref)
 
-    def _built_in_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _built_in_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
         self._changed(_ref(kind, old, new))
 
-    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if old is None or new is None or old.spec != new.spec:
             self._built_in_changed("Service", old, new)
 
@@ -213,9 +213,9 @@ class _Planning:
             self._queue.add(Ref(*words))
 
 
-def _ref(kind: str, old: ApiObject | None, new: ApiObject | None) -> Ref:
+def _ref(kind: str, old: UntypedObject | None, new: UntypedObject | None) -> Ref:
     return Ref(kind, *key_of(old if new is None else new))
 
 
-def _planned_part(obj: ApiObject) -> tuple[int, dict[str, str]]:
+def _planned_part(obj: UntypedObject) -> tuple[int, dict[str, str]]:
     return obj.metadata.generation, dict(obj.metadata.annotations)

@@ -20,7 +20,7 @@ from orchestra.control.edge.gateways.plans.planner import Planner
 from orchestra.control.edge.gateways.plans.reach import Observed, next_change, reach_of
 from orchestra.control.edge.services import is_ours
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.kinds import SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import SERVICE, Kind, UntypedObject, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
 from orchestra.objects.network.gateways import CLASS, CONTROLLER, GROUP
 from orchestra.objects.times import format_seconds
@@ -34,7 +34,7 @@ _COOLDOWN_NS: Final = NS_PER_SECOND // 10
 _RETRY_NS: Final = 10 * NS_PER_SECOND
 
 
-def own_class(kind: Kind) -> ApiObject:
+def own_class(kind: Kind) -> UntypedObject:
     """The GatewayClass that every cluster with the definitions has."""
     made = kind.new()
     made.apiVersion = f"{GROUP}/v1"
@@ -107,7 +107,7 @@ class StatusReconciler:
             await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
         return DONE
 
-    async def _keep_class(self, key: Ref, obj: ApiObject, now: str) -> None:
+    async def _keep_class(self, key: Ref, obj: UntypedObject, now: str) -> None:
         if (plan := self._planner.classes.get(key)) is None:
             return
         status = partial(statuses.class_status, plan=plan, now=now)
@@ -117,7 +117,7 @@ class StatusReconciler:
             # In the experimental channel of release 1.1, features are plain strings.
             await self._write(obj, lambda before: {"conditions": status(before)["conditions"]})
 
-    async def _keep_gateway(self, key: Ref, obj: ApiObject | None, now: str) -> Outcome:
+    async def _keep_gateway(self, key: Ref, obj: UntypedObject | None, now: str) -> Outcome:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
             # The definition's default says that the Gateway waits for a controller.
@@ -143,7 +143,7 @@ class StatusReconciler:
             delays_ns.append(change * NS_PER_SECOND - now_ns)
         return Outcome(min(delays_ns, default=None), _COOLDOWN_NS)
 
-    def _is_orphaned(self, key: Ref, obj: ApiObject) -> bool:
+    def _is_orphaned(self, key: Ref, obj: UntypedObject) -> bool:
         """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""
         service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
         if service is None or not is_ours(service):
@@ -160,10 +160,10 @@ class StatusReconciler:
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:
             return error.message
 
-    async def _write(self, obj: ApiObject, status: Callable[[Json], Json]) -> None:
+    async def _write(self, obj: UntypedObject, status: Callable[[Json], Json]) -> None:
         """Replaces a status by what `status` makes of it, unless that is the same."""
 
-        def change(live: ApiObject) -> bool:
+        def change(live: UntypedObject) -> bool:
             content = content_of(live)
             before = content.get("status", {})
             content["status"] = status(before)
@@ -179,6 +179,6 @@ class StatusReconciler:
             )
 
 
-def _status(obj: ApiObject) -> Json:
+def _status(obj: UntypedObject) -> Json:
     found: Json = content_of(obj).get("status", {})
     return found

@@ -10,7 +10,7 @@ from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.translation import HTTP, HTTPS
 from orchestra.control.edge.table import Routes
 from orchestra.control.edge.tls_secrets import Checked, check
-from orchestra.objects.kinds import SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.security.pki.certificates import self_signed
@@ -87,7 +87,7 @@ class FrontsReconciler:
         else:
             self._edge.table.remove(_SOURCE)
 
-    def _secret_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _secret_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if self._is_needed and key_of(old if new is None else new) == SECRET_KEY:
             if new is None:
                 self._spare = _new_secret()
@@ -95,7 +95,7 @@ class FrontsReconciler:
             self.put()
             self.queue.add(SECRET_KEY)
 
-    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         """A user's Service of the same name may be gone."""
         if new is None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)

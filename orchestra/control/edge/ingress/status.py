@@ -23,7 +23,7 @@ from orchestra.control.edge.ingress.translation import (
 from orchestra.control.edge.proxies import Serving
 from orchestra.control.edge.services import is_ours
 from orchestra.control.edge.table import HOST_BYTES_MAX, HOST_RULES_MAX, Loss
-from orchestra.objects.kinds import INGRESS, SERVICE, ApiObject
+from orchestra.objects.kinds import INGRESS, SERVICE, UntypedObject
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 
@@ -153,13 +153,13 @@ class StatusReconciler:
             return ()
         return self._wanted(key, served, self._reach or Reach(networking.IngressStatus(), ())).problems
 
-    def _ingress_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _ingress_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         # An emptied status is written again. Any other stays until the next sweep, so that two controllers
         # that both serve an Ingress do not fight over it.
         if new is not None and not new.status.loadBalancer.ingress and key_of(new) in self._served:
             self.queue.add(key_of(new))
 
-    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if key_of(old if new is None else new) == SERVICE_KEY:
             self._look()
 

@@ -11,7 +11,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.refs import Name, application_of, controller_of
 from orchestra.objects import kinds
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.workloads.rollouts import ROLLED_OUT, progress_of
@@ -69,7 +69,7 @@ class Marker:
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    def _mark(self, type_: pb.Mark.Type.ValueType, obj: ApiObject, reason: str, text: str) -> None:
+    def _mark(self, type_: pb.Mark.Type.ValueType, obj: UntypedObject, reason: str, text: str) -> None:
         mark = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
         if obj is not None:
             mark.subject.CopyFrom(Name.of(obj).ref)
@@ -115,7 +115,7 @@ class Marker:
         elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
             self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
-    def _workload_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _workload_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if old is None or new is None:
             if old is not None:
                 self._rolling.pop(old.metadata.uid, None)

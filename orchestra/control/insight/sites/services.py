@@ -24,7 +24,7 @@ from orchestra.control.insight.sites.sockets import PodId, SocketCache
 from orchestra.control.insight.why.containers import command, sentence
 from orchestra.control.scheduling.advice.words import counted
 from orchestra.objects import kinds
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -293,7 +293,7 @@ class ServiceChecks:
             pb.BUSY if is_recent else pb.BAD, text, needs, advice, line, is_recent, Cause.SELECTOR
         )
 
-    async def _workloads_of(self, service: core.Service) -> list[ApiObject]:
+    async def _workloads_of(self, service: core.Service) -> list[UntypedObject]:
         """Returns the first workloads whose pods a Service would select."""
         namespace = service.metadata.namespace
         if (index := self._workloads.get(namespace)) is None:
@@ -325,7 +325,7 @@ def _spread(items: Sequence[T]) -> list[T]:
     return [items[index * len(items) // count] for index in range(count)]
 
 
-def _without_pods(workloads: Sequence[ApiObject]) -> Observation:
+def _without_pods(workloads: Sequence[UntypedObject]) -> Observation:
     """Explains a Service whose selector fits these workloads, although none of them has a pod."""
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = Name.of(workload)

@@ -21,7 +21,7 @@ from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
 from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.workloads import jobs
@@ -55,9 +55,9 @@ class Chain:
         self._now_ns = objects.clock.wall_ns()
         self._steps: list[pb.Step] = []
 
-    async def explain(self, obj: ApiObject) -> pb.Explanation:
+    async def explain(self, obj: UntypedObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
-        explainers: dict[Kind, Callable[[ApiObject, int], Awaitable[None]]] = {
+        explainers: dict[Kind, Callable[[UntypedObject, int], Awaitable[None]]] = {
             **dict.fromkeys(WORKLOADS, self._workload),
             kinds.POD: self._pod,
             kinds.NODE: self._node,
@@ -67,15 +67,15 @@ class Chain:
             await explainer(obj, 0)
         return pb.Explanation(steps=self._steps)
 
-    async def _visible(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+    async def _visible(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
         return self._find(kind, namespace, name) if await self._rights.lists(kind, namespace) else None
 
-    async def _made_by(self, owner: ApiObject, kind: Kind) -> list[ApiObject]:
+    async def _made_by(self, owner: UntypedObject, kind: Kind) -> list[UntypedObject]:
         if not await self._rights.lists(kind, owner.metadata.namespace):
             return []
         return [each async for each in self._informers.of(kind).each_in(BY_CONTROLLER, owner.metadata.uid)]
 
-    async def _events(self, obj: ApiObject) -> list[pb.Mark]:
+    async def _events(self, obj: UntypedObject) -> list[pb.Mark]:
         """Returns an object's warnings and the scheduler's hint, the newest first."""
         namespace = obj.metadata.namespace or "default"
         if not await self._rights.lists(kinds.EVENT, namespace):
@@ -87,7 +87,7 @@ class Chain:
             (it for it in marks if it.warning or it.reason == NEAREST_NODE), key=lambda it: -it.time
         )
 
-    async def _add(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
+    async def _add(self, obj: UntypedObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
         step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNWELL:
@@ -105,7 +105,7 @@ class Chain:
             judged.append((pod, states.of_pod(pod, self._now_ns)))
         return judged
 
-    async def _workload(self, obj: ApiObject, depth: int) -> None:
+    async def _workload(self, obj: UntypedObject, depth: int) -> None:
         kind = kind_of(obj)
         part = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}.get(kind)
         parts = await self._made_by(obj, part) if part else [obj]
@@ -190,10 +190,10 @@ class Chain:
     def _missing(self, name: Name, depth: int) -> None:
         self._steps.append(pb.Step(depth=depth, ref=name.ref, state=pb.BAD, text="It does not exist."))
 
-    def _volume_of(self, claim: ApiObject) -> ApiObject | None:
+    def _volume_of(self, claim: UntypedObject) -> UntypedObject | None:
         return self._find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
 
-    async def _claim(self, claim: ApiObject, depth: int) -> None:
+    async def _claim(self, claim: UntypedObject, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = states.of_claim(claim, volume)
         if state == pb.IDLE:
@@ -222,7 +222,7 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
         step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
 
 
-def _workload_text(obj: ApiObject, verdict: states.Verdict, ready: int) -> str:
+def _workload_text(obj: UntypedObject, verdict: states.Verdict, ready: int) -> str:
     kind = kind_of(obj)
     if kind is kinds.JOB and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
         return f"It has failed. {sentence(end.message or end.reason)}"

@@ -12,7 +12,7 @@ from orchestra.control.scheduling.advice.words import as_sentence
 from orchestra.control.why.asking import ask
 from orchestra.control.why.reading import Reading, TooLarge
 from orchestra.control.why.words import advice_of, obstacle_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -42,11 +42,11 @@ class _OwnStore:
     async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
         return await asyncio.gather(*requests)
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
-    async def create(self, obj: ApiObject, *, dry_run: bool) -> ApiObject:
+    async def create(self, obj: UntypedObject, *, dry_run: bool) -> UntypedObject:
         raise NotSupported("an explanation writes nothing")
 
     async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]:

@@ -23,7 +23,7 @@ from orchestra.control.insight.sites.sockets import SocketCache
 from orchestra.control.insight.why.chain import Advise, Chain
 from orchestra.control.scheduling.advice.words import counted, some
 from orchestra.objects import kinds
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.workloads.makers import WORKLOADS
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -48,7 +48,7 @@ class SiteChain(Chain):
         # The Services whose pods have their steps already.
         self._followed: set[Name] = set()
 
-    async def explain(self, obj: ApiObject) -> pb.Explanation:
+    async def explain(self, obj: UntypedObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
         kind = kind_of(obj)
         if kind is kinds.SERVICE:
@@ -201,7 +201,7 @@ class SiteChain(Chain):
                 )
             )
 
-    async def _ways_to(self, obj: ApiObject) -> None:
+    async def _ways_to(self, obj: UntypedObject) -> None:
         """Adds the broken entries and Services that lead to a pod or a workload which is well by itself."""
         namespace = obj.metadata.namespace
         if not await self._rights.lists(kinds.SERVICE, namespace):

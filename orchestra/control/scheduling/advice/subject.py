@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 
 from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.pods.placement import pinned_node
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
@@ -45,7 +45,7 @@ class Subject:
     """A pod, or a workload with its pods."""
 
     # The pod or the workload, as the cluster or a manifest has it.
-    source: ApiObject
+    source: UntypedObject
     # The pods of the present template that have a node.
     placed: Sequence[core.Pod] = ()
     # The pods of the present template that need a node, whether or not they exist yet.
@@ -103,7 +103,7 @@ def draft_uid(name: str) -> str:
     return f"{_DRAFT}{name}"
 
 
-def is_draft(obj: ApiObject) -> bool:
+def is_draft(obj: UntypedObject) -> bool:
     """Whether a pod or a claim exists only in a rehearsal."""
     return bool(obj.metadata.uid.startswith(_DRAFT))
 

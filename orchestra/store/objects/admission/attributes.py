@@ -13,7 +13,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.documents import document_of, object_of
-from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
+from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import Configured
@@ -25,7 +25,7 @@ from orchestra.store.objects.options import DEFAULT_OPTIONS
 
 Json = dict[str, Any]
 # `ObjectStore.converted`.
-Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject]]]
+Convert = Callable[[Sequence[UntypedObject], Resource], Awaitable[Sequence[UntypedObject]]]
 
 CONNECT: Final = "CONNECT"
 
@@ -63,8 +63,8 @@ class Attributes:
     reliant: Reliant
     # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
     # A delete has no `obj`, and only an update and a delete have `old`.
-    obj: ApiObject = None
-    old: ApiObject = None
+    obj: UntypedObject = None
+    old: UntypedObject = None
     part: Part | None = None
     dry_run: bool = False
     # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
@@ -74,11 +74,11 @@ class Attributes:
     # The time of the event loop at which the author's patience ends.
     patient_until: float = math.inf
     # Makes a message the request's object, and `obj` that object with its defaults. Raises: BadRequest.
-    take: Callable[[ApiObject], None] = field(init=False)
+    take: Callable[[UntypedObject], None] = field(init=False)
     # Checks that the configurations and the objects that were looked up are current, or else has the write
     # repeated. A webhook is not called before that.
     confirm: Callable[[], Awaitable[None]] = _already_current
-    _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
+    _shown: dict[tuple[Resource, bool], tuple[UntypedObject, Json]] = field(default_factory=dict)
     _texts: dict[tuple[Resource, int], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
@@ -118,7 +118,7 @@ class Attributes:
             texts.append(known[1])
         return texts
 
-    async def _json(self, obj: ApiObject, form: Resource, is_old: bool) -> Json | None:
+    async def _json(self, obj: UntypedObject, form: Resource, is_old: bool) -> Json | None:
         if obj is None or isinstance(obj, dict):
             return obj
         known = self._shown.get((form, is_old))
@@ -184,11 +184,11 @@ class Attributes:
         }
         return {key: value for key, value in fields.items() if value != ""}
 
-    async def lookup(self, kind: Kind, name: str, namespace: str = "") -> ApiObject:
+    async def lookup(self, kind: Kind, name: str, namespace: str = "") -> UntypedObject:
         """Another object, None if it does not exist. The write is repeated if that object changes first."""
         return await self.facts.one(self.reliant, kind, name, namespace)
 
-    async def namespace_object(self) -> ApiObject:
+    async def namespace_object(self) -> UntypedObject:
         """The stored Namespace of the request. None if it has none, or if that does not exist."""
         return await self.lookup(NAMESPACE, self.namespace) if self.namespace else None
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.slices import yield_if_due
 from orchestra.objects import kinds
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
@@ -25,14 +25,14 @@ class Limit(NamedTuple):
     # What is counted, in the plural.
     unit: str
     # Returns how many an object holds. None stands for one.
-    held_by: Callable[[ApiObject], int] | None = None
+    held_by: Callable[[UntypedObject], int] | None = None
 
 
-def _webhooks(configuration: ApiObject) -> int:
+def _webhooks(configuration: UntypedObject) -> int:
     return len(configuration.webhooks)
 
 
-def _paths(ingress: ApiObject) -> int:
+def _paths(ingress: UntypedObject) -> int:
     """An Ingress without paths counts as one, for its default backend."""
     return max(1, sum(len(rule.ingressRuleValue.http.paths) for rule in ingress.spec.rules))
 
@@ -88,7 +88,7 @@ class ClusterLimits(Plugin):
             f"{added}: delete some that are not in use"
         )
 
-    async def _total(self, kind: Kind, count: Callable[[ApiObject], int]) -> int:
+    async def _total(self, kind: Kind, count: Callable[[UntypedObject], int]) -> int:
         """Adds up what the stored objects hold. It decodes only those that have changed."""
         revision, known = self._counted.get(kind, (0, {}))
         changed = await self._store.range(_all_of(kind, after=revision))

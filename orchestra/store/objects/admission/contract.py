@@ -9,7 +9,7 @@ from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.pauses import LONG_BYTES, weight
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects.claims import NO_CLAIMS, Claims
@@ -18,7 +18,7 @@ from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 T = TypeVar("T")
 
 
-def weight_of(*objects: ApiObject) -> int:
+def weight_of(*objects: UntypedObject) -> int:
     """Estimates the work on these objects together, to be compared with LONG_BYTES. None weighs nothing."""
     return sum(weight(each.SerializeToString()) for each in objects if each is not None)
 
@@ -60,9 +60,9 @@ class Request:
 
     kind: Kind
     # The object as it is to be stored: a private copy, which `Plugin.mutate` may change or replace.
-    obj: ApiObject
+    obj: UntypedObject
     # The stored object, which is shared. A create has None.
-    old: ApiObject = None
+    old: UntypedObject = None
     # "" for the object itself. Beside those of the kind: "scale", "binding", "eviction" and "allocation".
     subresource: str = ""
     dry_run: bool = False
@@ -157,5 +157,5 @@ class Plugin:
     async def admit(self, request: Request) -> None:
         """Checks the valid object as it will be stored, and adds what it claims."""
 
-    def stored(self, request: Request, obj: ApiObject) -> None:
+    def stored(self, request: Request, obj: UntypedObject) -> None:
         """Hears that the write has been stored as `obj`. It must neither wait nor raise."""

@@ -7,7 +7,7 @@ forgets the answer and tries again. So no master acts on an outdated namespace, 
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Range, Result, Target
 from orchestra.store.objects.admission.contract import Plugin
@@ -33,7 +33,7 @@ class Reliant(Protocol):
 
 
 class _Fact(NamedTuple):
-    objects: Sequence[ApiObject]
+    objects: Sequence[UntypedObject]
     holds: Sequence[Compare]
     size: int
 
@@ -47,7 +47,7 @@ class Facts:
         self._known: dict[bytes, _Fact] = {}
         self._bytes = 0
 
-    async def one(self, request: Reliant, kind: Kind, name: str, namespace: str = "") -> ApiObject:
+    async def one(self, request: Reliant, kind: Kind, name: str, namespace: str = "") -> UntypedObject:
         """An object that the write depends on, None if it does not exist."""
         key = kind.key(namespace, name).encode()
         fact = self._known.get(key)
@@ -64,14 +64,14 @@ class Facts:
             return request.how.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
-    async def current(self, kind: Kind, name: str) -> ApiObject:
+    async def current(self, kind: Kind, name: str) -> UntypedObject:
         """Reads an object for a warning, which a second attempt could not take back. It may be None."""
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None
 
     async def all(
-        self, request: Reliant, kind: Kind, namespace: str = "", only: Callable[[ApiObject], bool] = bool
-    ) -> Sequence[ApiObject]:
+        self, request: Reliant, kind: Kind, namespace: str = "", only: Callable[[UntypedObject], bool] = bool
+    ) -> Sequence[UntypedObject]:
         """The objects of a kind that the write depends on. `only` picks them, and is the same for a kind."""
         prefix = kind.key(namespace, "").encode()
         fact = self._known.get(prefix)

@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import forbidden
-from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, ApiObject
+from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, UntypedObject
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
 from orchestra.pb import core
@@ -68,7 +68,7 @@ def _is_long(request: Request, ranges: Sequence[core.LimitRange]) -> bool:
     return count > _FEW_COMBINATIONS or request.is_large
 
 
-def _new_violations(new: ApiObject, old: ApiObject, ranges: Sequence[core.LimitRange]) -> str:
+def _new_violations(new: UntypedObject, old: UntypedObject, ranges: Sequence[core.LimitRange]) -> str:
     # An object that is older than a range may stay as it is.
     known = set() if old is None else set(limit_ranges.violations(old, ranges))
     found = [each for each in limit_ranges.violations(new, ranges) if each not in known]

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple, Protocol
 from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import Selector
@@ -24,13 +24,13 @@ class Parameters(Protocol):
 
     defined: DefinedKinds
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
         """Reads one object. Raises: NotFound."""
 
     async def list(self, kind: Kind, namespace: str = "", *, labels: Selector | None = None) -> Page:
         """Reads the selected objects."""
 
-    async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
+    async def converted(self, objects: Sequence[UntypedObject], form: Resource) -> Sequence[UntypedObject]:
         """Converts objects to the version of a form."""
 
 
@@ -63,7 +63,7 @@ class Binding(NamedTuple):
 class Policy:
     """A stored policy with its bindings, ready to match."""
 
-    def __init__(self, stored: ApiObject, bindings: Sequence[ApiObject]) -> None:
+    def __init__(self, stored: UntypedObject, bindings: Sequence[UntypedObject]) -> None:
         self.name: str = stored.metadata.name
         self.spec = stored.spec
         self.match = _Match(stored.spec.matchConstraints)

@@ -11,8 +11,8 @@ from orchestra.objects.expressions.compiling import policy_source
 from orchestra.objects.expressions.evaluating import Evaluation, Failure, Verdict
 from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import (
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import selector_from
@@ -77,7 +77,7 @@ class Review:
         for key, values in annotations.items():
             attributes.annotate(f"{policy.name}/{key}", ", ".join(values))
 
-    async def _parameters(self, form: Resource | None, binding: Any) -> Sequence[ApiObject]:
+    async def _parameters(self, form: Resource | None, binding: Any) -> Sequence[UntypedObject]:
         """Returns the objects that a binding refers to, or else one None. Raises: _Misconfigured."""
         if form is None or not binding.HasField("paramRef"):
             return [None]
@@ -89,7 +89,7 @@ class Review:
             )
         if reference.namespace and not form.namespaced:
             raise _Misconfigured("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
-        found: Sequence[ApiObject]
+        found: Sequence[UntypedObject]
         if reference.name:
             found = await self._named(form.stored, namespace, reference.name)
         else:
@@ -99,7 +99,7 @@ class Review:
             raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
-    async def _named(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
+    async def _named(self, kind: Kind, namespace: str, name: str) -> list[UntypedObject]:
         if len(self._attributes.reliant.premises) < _PREMISES_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]

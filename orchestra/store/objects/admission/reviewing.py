@@ -17,7 +17,7 @@ from orchestra.base.errors import ApiError, BadRequest
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
+from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
@@ -118,7 +118,7 @@ class Review:
             if managers is not None:
                 set_pack(attributes.obj.metadata, managers)
 
-    def _take(self, obj: ApiObject) -> None:
+    def _take(self, obj: UntypedObject) -> None:
         """Makes a patched object that of the write. The caller's rights were checked for its place."""
         request = self._request
         shown = self._attributes.obj
@@ -217,12 +217,12 @@ class Reviewing:
         namespace: str,
         name: str,
         part: Part,
-        obj: ApiObject,
+        obj: UntypedObject,
         *,
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
         trusts_copy: bool = False,
-    ) -> ApiObject:
+    ) -> UntypedObject:
         """Reviews a request whose object is not stored, and returns the object as webhooks have left it.
 
         It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of the message `obj`.
@@ -252,7 +252,7 @@ class Reviewing:
                 await each.validate(attributes)
         return attributes.obj
 
-    def _form(self, kind: Kind, obj: ApiObject = None) -> Resource:
+    def _form(self, kind: Kind, obj: UntypedObject = None) -> Resource:
         """The form of a request that names none. A custom object has its version in itself."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
@@ -276,7 +276,7 @@ class Reviewing:
         )  # fmt: skip
 
 
-def _describe(attributes: Attributes, how: WriteOptions, dry_run: bool, options: ApiObject) -> None:
+def _describe(attributes: Attributes, how: WriteOptions, dry_run: bool, options: UntypedObject) -> None:
     """Adds the options of a request. `options` are those of a delete."""
     attributes.dry_run = dry_run
     attributes.warn = how.warn

@@ -10,7 +10,7 @@ from orchestra.base.pauses import LONG_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.reviews import Review, WrongAnswer
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.operations import run
@@ -34,9 +34,9 @@ class Converter:
         self._remote = remote
         self._new_uid = new_uid
 
-    async def served(self, objects: Sequence[ApiObject], form: Any) -> list[ApiObject]:
+    async def served(self, objects: Sequence[UntypedObject], form: Any) -> list[UntypedObject]:
         """Stored objects in a version. Each first gets the defaults of its own. Raises: InternalError."""
-        found: list[ApiObject] = []
+        found: list[UntypedObject] = []
         for batch in batches(objects, lambda obj: obj.ByteSize()):
             if found:
                 await asyncio.sleep(0)
@@ -47,7 +47,7 @@ class Converter:
             found += await self.converted(read, form)
         return found
 
-    async def converted(self, objects: Sequence[ApiObject], form: Version) -> Sequence[ApiObject]:
+    async def converted(self, objects: Sequence[UntypedObject], form: Version) -> Sequence[UntypedObject]:
         """At most one batch of objects in a version, pruned. Raises: InternalError."""
         others = [obj for obj in objects if obj.apiVersion != form.api_version]
         if not others:
@@ -57,7 +57,7 @@ class Converter:
         taken = iter(await run(_is_long(stale), lambda: [*map(form.take, copies)]))
         return [obj if obj.apiVersion == form.api_version else next(taken) for obj in objects]
 
-    async def by_webhook(self, objects: Sequence[ApiObject], form: Version) -> list[ApiObject]:
+    async def by_webhook(self, objects: Sequence[UntypedObject], form: Version) -> list[UntypedObject]:
         """What the definition's webhook makes of objects of other versions. Raises: InternalError."""
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
@@ -86,19 +86,19 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
             size = 0
 
 
-def _is_long(pairs: Sequence[tuple[Version, ApiObject]]) -> bool:
+def _is_long(pairs: Sequence[tuple[Version, UntypedObject]]) -> bool:
     """Whether it takes long to prune these objects, each by its version."""
     size = sum(obj.ByteSize() for _, obj in pairs)
     return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
-def _read(pairs: Sequence[tuple[Version, ApiObject]]) -> list[ApiObject]:
+def _read(pairs: Sequence[tuple[Version, UntypedObject]]) -> list[UntypedObject]:
     return [
         own.read(obj if obj.apiVersion == own.api_version else own.adopt(copy_of(obj))) for own, obj in pairs
     ]
 
 
-def _own_version(obj: ApiObject, form: Version) -> Version:
+def _own_version(obj: UntypedObject, form: Version) -> Version:
     """The version in which an object is stored. Raises: InternalError if the definition has lost it."""
     definition = form.definition
     own: Version | None = definition.versions.get(obj.apiVersion)

@@ -10,7 +10,7 @@ from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import Version, rules
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership import recording
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
@@ -26,11 +26,11 @@ class _Custom(Write):
     form: Version
     converter: Converter
     # The object as the store has it, in whatever version. A create has None.
-    stored: ApiObject = None
+    stored: UntypedObject = None
     # The content when it was last pruned and defaulted.
     _settled: bytes | None = None
 
-    def bound(self, form: Version, converter: Converter, stored: ApiObject = None) -> Any:
+    def bound(self, form: Version, converter: Converter, stored: UntypedObject = None) -> Any:
         """Completes a new request, and returns it."""
         self.form = form
         self.converter = converter
@@ -98,7 +98,7 @@ class _Custom(Write):
         copy_field("resourceVersion", answer.metadata, written.obj.metadata)
         return Written(answer)
 
-    async def _convert(self) -> ApiObject:
+    async def _convert(self) -> UntypedObject:
         """Makes `obj` what is to be stored. Returns it with the defaults that each read will give it."""
         storage = self.form.definition.storage
         obj = self.obj
@@ -111,7 +111,7 @@ class _Custom(Write):
         return read
 
 
-def _is_same(new: ApiObject, stored: ApiObject) -> bool:
+def _is_same(new: UntypedObject, stored: UntypedObject) -> bool:
     """Whether two objects differ at most in their `schemaHash`."""
     return bool(
         new.content == stored.content

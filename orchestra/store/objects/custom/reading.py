@@ -10,7 +10,7 @@ from orchestra.base.pauses import LONG_BYTES, weight
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version, selection
 from orchestra.objects.field_selectors import FieldSelector
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.changes import ObjectBatch, ObjectEvent
@@ -58,18 +58,18 @@ class CustomReader:
             served += [kv if form.serves(kv.value) else _holding(kv, obj) for kv, obj in pairs]
         return Encoded(form.stored, served)
 
-    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> list[ApiObject]:
+    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> list[UntypedObject]:
         if len(kvs) > 1:
             await asyncio.sleep(0)
         return await self._converter.served([self._decoder.decode(form.stored, kv) for kv in kvs], form)
 
 
-async def _meets(obj: ApiObject, selector: FieldSelector) -> bool:
+async def _meets(obj: UntypedObject, selector: FieldSelector) -> bool:
     """Whether an object's content matches. Large content is parsed in a thread."""
     return await run(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
 
 
-def _holding(kv: KeyValue, obj: ApiObject) -> KeyValue:
+def _holding(kv: KeyValue, obj: UntypedObject) -> KeyValue:
     return replace(kv, value=stored(copy_of(obj)))
 
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.base.pauses import LONG_BYTES
 from orchestra.objects.custom import Definition, Version
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
@@ -47,7 +47,7 @@ class CustomWriter:
             raise NotFound(f'{kind.resource} have no version "{api_version.rpartition("/")[2][:64]}"')
         return how if form is how.view else replace(how, view=form)
 
-    def as_stored(self, kind: Kind, how: WriteOptions, stored: ApiObject) -> WriteOptions:
+    def as_stored(self, kind: Kind, how: WriteOptions, stored: UntypedObject) -> WriteOptions:
         """For a write that has no view and converts nothing, the options with the stored object's version."""
         definition = self._kinds.definition(kind)
         if how.view is not None or definition is None:
@@ -73,8 +73,8 @@ class CustomWriter:
     async def update(
         self,
         kind: Kind,
-        stored: ApiObject,
-        make: Callable[[Scope, WriteOptions, ApiObject], tuple[ApiObject | None, bytes | None]],
+        stored: UntypedObject,
+        make: Callable[[Scope, WriteOptions, UntypedObject], tuple[UntypedObject | None, bytes | None]],
         subresource: str,
         dry_run: bool,
         how: WriteOptions,
@@ -140,7 +140,7 @@ class CustomWriter:
         form = cast("Version", scope.form)
         is_long = is_long or form.is_slow_to_load
         if form.definition.webhook:
-            known: dict[tuple[str, bytes], ApiObject] = {}
+            known: dict[tuple[str, bytes], UntypedObject] = {}
             forms = {name: _Converting(each, known) for name, each in form.definition.versions.items()}
             scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
         while True:
@@ -158,7 +158,7 @@ class _Unconverted(Exception):
 class _Converting(CustomForm):
     """A version whose `from_stored` converts, as far as the conversions are known."""
 
-    def __init__(self, form: Version, known: dict[tuple[str, bytes], ApiObject]) -> None:
+    def __init__(self, form: Version, known: dict[tuple[str, bytes], UntypedObject]) -> None:
         self._form = form
         self._known = known
         self.api_version = form.api_version
@@ -177,7 +177,7 @@ class _Converting(CustomForm):
     def replicas(self, obj: Any) -> int:
         return self._form.replicas(obj)
 
-    def from_stored(self, obj: ApiObject) -> ApiObject:
+    def from_stored(self, obj: UntypedObject) -> UntypedObject:
         if obj.apiVersion == self.api_version:
             return obj
         key = self.api_version, obj.SerializeToString(deterministic=True)
@@ -185,5 +185,5 @@ class _Converting(CustomForm):
             raise _Unconverted(key, self._form, obj)
         return self._known[key]
 
-    def to_stored(self, obj: ApiObject) -> ApiObject:
+    def to_stored(self, obj: UntypedObject) -> UntypedObject:
         return self._form.adopt(obj)

@@ -7,8 +7,8 @@ from typing import Final
 from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
-    ApiObject,
     Kind,
+    UntypedObject,
 )
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
@@ -26,7 +26,7 @@ Key = tuple[Kind, str, str]
 class Hook:
     """One webhook of a configuration. `index` counts the webhooks of all configurations of its kind."""
 
-    def __init__(self, kind: Kind, configuration: str, spec: ApiObject, index: int) -> None:
+    def __init__(self, kind: Kind, configuration: str, spec: UntypedObject, index: int) -> None:
         self.kind = kind
         self.configuration = configuration
         self.spec = spec
