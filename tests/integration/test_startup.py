@@ -15,6 +15,7 @@ from pathlib import Path
 from orchestra.hosts.local.cluster import free_port
 from orchestra.hosts.local.readiness import is_ready
 from orchestra.objects.kinds import NODE
+from scripts.programs import ROOT
 from tests.integration.clusters import PATIENT, patient_client, until_objects
 from tests.integration.objects.test_imports import loaded_by
 
@@ -34,8 +35,14 @@ _UNUSED_LIBRARIES = {
 }
 
 
+def is_package(name: str) -> bool:
+    top = ROOT / "agents" if name.startswith("orchestra_agent") else ROOT
+    return (top / name.replace(".", "/") / "__init__.py").exists()
+
+
 def count_own(modules: set[str]) -> int:
-    return sum(name.startswith("orchestra") for name in modules)
+    """Counts Orchestra's modules. Packages are left out, because most of them hold only a docstring."""
+    return sum(name.startswith("orchestra") and not is_package(name) for name in modules)
 
 
 @asynccontextmanager
@@ -74,11 +81,11 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 910
+    assert count_own(master) <= 836
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.life.machine"} == set()
-    assert count_own(agent) <= 343
+    assert count_own(agent) <= 299
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -89,7 +96,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()
-    assert count_own(loaded) <= 600
+    assert count_own(loaded) <= 539
 
 
 def test_the_rest_api_loads_without_yaml() -> None:
