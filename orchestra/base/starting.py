@@ -1,9 +1,10 @@
-"""Shortens the start of Orchestra's own programs.
+"""Shortens the start and the exit of Orchestra's own programs, by skipping useless garbage collections.
 
 While a program imports its modules, nearly every new object lives as long as the process. Python's cycle
 collector would visit them again and again, and find almost nothing.
 """
 
+import atexit
 import gc
 
 
@@ -20,3 +21,13 @@ def resume_collections() -> None:
     if not gc.isenabled():
         gc.freeze()
         gc.enable()
+
+
+def skip_last_collections() -> None:
+    """Keeps Python from searching for cyclic garbage when this process exits.
+
+    That search visits everything that the loaded modules hold, several times, and takes up to a fifth of a
+    short program's processor time. Threads are still joined, exit handlers run and the standard streams are
+    flushed. Only a program's entry point may call this, because a library must leave the collector alone.
+    """
+    atexit.register(gc.freeze)

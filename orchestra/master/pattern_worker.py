@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import Unavailable
-from orchestra.objects.haste import PatternAnswer
+from orchestra.objects.pattern_worker_hook import PatternAnswer
 
 # The kernel ends the process when one question has taken this much processor time.
 CPU_SECONDS_MAX: Final = 3.0

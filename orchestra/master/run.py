@@ -38,7 +38,7 @@ from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.master.splitting import run_control_plane
 from orchestra.master.web import WebDoors
-from orchestra.objects.haste import PatternAnswer, PatternWorker
+from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.access.guard import PortGuard

@@ -5,7 +5,7 @@ Most validations take microseconds, and a thread would cost more. With a schema,
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import ClassVar, Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 T = TypeVar("T")
 
@@ -14,24 +14,6 @@ IS_HURRIED: Final = ContextVar("is_hurried", default=False)
 
 class NeedsTime(Exception):
     """A validation inside quickly() has given up. It has changed nothing."""
-
-
-class PatternAnswer(NamedTuple):
-    """What the worker process has found out about a regular expression."""
-
-    # What RE2 finds wrong with it, or "".
-    problem: str
-    instructions: int
-    compile_seconds: float
-    # Where it matches the text, in bytes.
-    spans: list[tuple[int, int]]
-
-
-class PatternWorker:
-    """Where a master sends expensive regular expressions. Other programs compile them themselves."""
-
-    # See `orchestra.master.pattern_worker.ask`.
-    ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None
 
 
 def quickly(validate: Callable[..., T], *arguments: object) -> T:

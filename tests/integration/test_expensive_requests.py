@@ -10,7 +10,8 @@ from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns
-from orchestra.objects.haste import NeedsTime, PatternWorker, quickly
+from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.pattern_worker_hook import PatternWorker
 from orchestra.objects.schemas.effort import Effort
 from orchestra.pb import core
 from scripts.cost_fuzzer.growing import grow

@@ -13,7 +13,7 @@ from typing import Any, Final
 from orchestra.base.errors import BadRequest
 from orchestra.base.pauses import PAUSE, yield_to_loop_thread
 from orchestra.objects.cel.values import shown, utf8
-from orchestra.objects.haste import PatternWorker
+from orchestra.objects.pattern_worker_hook import PatternWorker
 
 LENGTH_MAX: Final = 32 * 1024
 # Parsing a class such as `\pL` takes as long as compiling some hundred instructions.

@@ -1,0 +1,29 @@
+"""The hook by which CEL's regular expressions reach a master's pattern worker.
+
+The pattern worker (`orchestra.master.pattern_worker`) is a child process that compiles and matches expensive
+regular expressions. `orchestra.objects` does no I/O, so `orchestra.master.run` installs the function that
+calls the worker here, and `orchestra.objects.cel.patterns` uses it.
+"""
+
+from collections.abc import Callable
+from typing import ClassVar, NamedTuple
+
+
+class PatternAnswer(NamedTuple):
+    """The worker process's result for one regular expression."""
+
+    # RE2's error message, or "" if the expression compiles.
+    problem: str
+    # The size of the compiled program.
+    instructions: int
+    compile_seconds: float
+    # The start and the end of each match, as byte offsets into the text.
+    spans: list[tuple[int, int]]
+
+
+class PatternWorker:
+    """Holds the function that sends a regular expression to the worker process."""
+
+    # `orchestra.master.pattern_worker.ask` in a master. None in other programs, which compile every
+    # expression themselves.
+    ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None
