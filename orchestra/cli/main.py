@@ -343,8 +343,8 @@ def _help(verb: str, rest: list[str]) -> str:
 
 
 if __name__ == "__main__":
-    from orchestra.base.exiting import skip_last_collections
     from orchestra.base.fast_imports import use_fast_imports
+    from orchestra.base.starting import skip_last_collections
 
     pause_collections()
     use_fast_imports()

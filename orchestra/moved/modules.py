@@ -11,6 +11,7 @@ MOVED = {
     "orchestra.apiserver.pod_streams": "orchestra.api.requests.pod_streams",
     "orchestra.auth": "orchestra.security.auth",
     "orchestra.backups": "orchestra.master.backups",
+    "orchestra.base.exiting": "orchestra.base.starting",
     "orchestra.building": "orchestra.images.building",
     "orchestra.cli.agent": "orchestra.cli.daemons.agent",
     "orchestra.cli.archives": "orchestra.cli.pods.archives",

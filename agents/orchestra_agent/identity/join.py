@@ -9,10 +9,9 @@ This is only the entry point, which makes the imports of `join_request.py` cheap
 
 import sys
 
-from orchestra.base.exiting import skip_last_collections
 from orchestra.base.fast_imports import use_fast_imports
 from orchestra.base.lazy_protobuf import defer_python_messages
-from orchestra.base.starting import pause_collections
+from orchestra.base.starting import pause_collections, skip_last_collections
 
 if __name__ == "__main__":
     pause_collections()
