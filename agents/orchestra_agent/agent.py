@@ -7,7 +7,7 @@ from orchestra.aio import notify
 from orchestra.aio.supervisor import SupervisedFailure
 from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire

@@ -5,9 +5,9 @@ import contextlib
 import os
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.descriptors import raise_open_files_limit
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.base.log import get_logger
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.agent import Agent
 from orchestra_agent.node import memory
 from orchestra_agent.node.data_dir import FILES_UMASK, locked

@@ -111,7 +111,7 @@ async def wait_for_last_copies(
     session: MasterSession, registry: PodRegistry, catalog: VolumeCatalog, node: str, seconds: float
 ) -> None:
     """Stays connected until the volumes that pods have left are copied, so that they can fail over."""
-    from orchestra.objects.volumes.standing import awaited_copies
+    from orchestra.objects.volumes.failover_readiness import awaited_copies
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):

@@ -6,7 +6,7 @@ import signal
 from collections.abc import Awaitable, Callable
 
 from orchestra.aio import notify
-from orchestra.base.starting import resume_collections
+from orchestra.base.startup.garbage_collection import resume_collections
 
 
 def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_parent: bool = False) -> int:

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.waiting import in_thread
-from orchestra.base.pauses import PAUSE
+from orchestra.base.offloading import PAUSE
 
 T = TypeVar("T")
 

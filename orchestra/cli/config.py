@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from orchestra.base import pod_account
+from orchestra.base import service_account_files
 from orchestra.base.errors import UsageError
 from orchestra.client.contexts import Config, Context, load_config
 from orchestra.client.credentials import DEFAULT_SERVER, Credentials, find_credentials, of_context, pod_file
@@ -49,10 +49,13 @@ def settle(
         raise UsageError(f'context "{wanted}" does not exist in {config.path} (it has: {known})')
     chosen = config.contexts.get(wanted, Context())
     from_environment = "" if context else environment.get("ORCHESTRA_SERVER", "")
-    named = server or from_environment or chosen.server or pod_file(pod_account.SERVER, environment)
+    named = server or from_environment or chosen.server or pod_file(service_account_files.SERVER, environment)
     return Settings(
         named or DEFAULT_SERVER,
-        namespace or chosen.namespace or pod_file(pod_account.NAMESPACE, environment) or DEFAULT_NAMESPACE,
+        namespace
+        or chosen.namespace
+        or pod_file(service_account_files.NAMESPACE, environment)
+        or DEFAULT_NAMESPACE,
         bool(namespace),
         bool(named),
     )

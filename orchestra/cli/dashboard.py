@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import CLUSTER_NAME, host_and_port
-from orchestra.base.local_sockets import other_end
+from orchestra.base.system.local_sockets import other_end
 from orchestra.cli.relay import ANSWER_SECONDS, CHUNK_BYTES, Relay
 
 HOST: Final = "127.0.0.1"

@@ -18,8 +18,8 @@ def main() -> int:
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
-    from orchestra.base.fast_imports import use_fast_imports
-    from orchestra.base.starting import pause_collections, skip_last_collections
+    from orchestra.base.startup.fast_imports import use_fast_imports
+    from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
     pause_collections()
     use_fast_imports()

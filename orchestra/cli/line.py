@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import IS_LINUX, IS_WINDOWS, needs_linux
+from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, needs_linux
 from orchestra.cli.command import Command
 from orchestra.cli.errors import as_typed, sentences
 from orchestra.cli.session import Session

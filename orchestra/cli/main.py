@@ -12,10 +12,10 @@ from contextlib import ExitStack
 from typing import TextIO
 
 from orchestra.base.errors import UsageError
-from orchestra.base.lazy_modules import defer_standard_modules
-from orchestra.base.lazy_protobuf import defer_python_messages
-from orchestra.base.starting import pause_collections, resume_collections
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.startup.garbage_collection import pause_collections, resume_collections
+from orchestra.base.startup.lazy_modules import defer_standard_modules
+from orchestra.base.startup.lazy_protobuf import defer_python_messages
+from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import settle
 from orchestra.cli.flags import GLOBALS, Flag, parse, split_verb
@@ -119,7 +119,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             # As kubectl: output is the same in every locale and on every system, and can be read back.
             reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
     if IS_WINDOWS and os.isatty(1):
-        from orchestra.base import windows_console
+        from orchestra.base.system import windows_console
 
         with windows_console.escapes():
             return _run_line(arguments)
@@ -343,8 +343,8 @@ def _help(verb: str, rest: list[str]) -> str:
 
 
 if __name__ == "__main__":
-    from orchestra.base.fast_imports import use_fast_imports
-    from orchestra.base.starting import skip_last_collections
+    from orchestra.base.startup.fast_imports import use_fast_imports
+    from orchestra.base.startup.garbage_collection import skip_last_collections
 
     pause_collections()
     use_fast_imports()

@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
-from orchestra.base.systems import IS_LINUX, socket_failure
+from orchestra.base.system.portability import IS_LINUX, socket_failure
 
 # A master that takes longer is given up, if another one is ready.
 ANSWER_SECONDS: Final = 3.0

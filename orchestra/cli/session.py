@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, TextIO, TypeVar, cast
 
 from orchestra.base.errors import UsageError
-from orchestra.base.systems import IS_LINUX
+from orchestra.base.system.portability import IS_LINUX
 from orchestra.cli.config import Settings, credentials_of
 from orchestra.cli.errors import is_unreached, sentences
 from orchestra.cli.flags import Parsed

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.portability import IS_WINDOWS
 
 
 @contextmanager

@@ -6,18 +6,18 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
 from orchestra.base.errors import BadRequest, Expired
-from orchestra.client.applying import WriteCalls
-from orchestra.client.backups import BackupCalls
+from orchestra.client.calls.backups import BackupCalls
+from orchestra.client.calls.images import ImageCalls
+from orchestra.client.calls.masters import MastersCalls
+from orchestra.client.calls.pods import PodCalls
+from orchestra.client.calls.security import SecurityCalls
+from orchestra.client.calls.usage import UsageCalls
+from orchestra.client.calls.writes import WriteCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
-from orchestra.client.images import ImageCalls
-from orchestra.client.masters import MastersCalls
-from orchestra.client.pods import PodCalls
 from orchestra.client.requests import naming, received
-from orchestra.client.security import SecurityCalls
 from orchestra.client.streams import LogStream, Watch
 from orchestra.client.types import ObjectList, PatchType, Propagation
-from orchestra.client.usage import UsageCalls
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
@@ -363,7 +363,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
         Raises: NotFound; NotSupported if the masters are older than 0.5.0.
         """
-        from orchestra.client import insight
+        from orchestra.client.calls import insight
 
         return await insight.explain(self._connection, ref, timeout)
 
@@ -372,7 +372,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
         Raises: NotFound if no Ingress or route has the host; NotSupported for masters up to 0.5.0.
         """
-        from orchestra.client import insight
+        from orchestra.client.calls import insight
 
         return await insight.explain_url(self._connection, url, timeout)
 
@@ -383,7 +383,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
         problems: how many to return, up to 200. Raises: NotSupported if the masters are older than 0.5.0.
         """
-        from orchestra.client import insight
+        from orchestra.client.calls import insight
 
         return await insight.summary(self._connection, namespace, problems, timeout)
 

@@ -40,7 +40,7 @@ def save_config(config: Config) -> None:
     """Writes the configuration file, atomically where possible. A failure raises OrchestraError."""
     from pathlib import Path
 
-    from orchestra.base.files import file_to_replace
+    from orchestra.base.system.files import file_to_replace
 
     data = config_text(config).encode()
     path = file_to_replace(Path(config.path))

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import open_to_read
+from orchestra.base.system.portability import open_to_read
 
 # The keys of a context's PEM, in base64, in the order of its fields.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")

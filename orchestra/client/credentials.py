@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.rpc.metadata import AUTHORIZATION, acting_as
-from orchestra.base import pod_account
+from orchestra.base import service_account_files
 from orchestra.base.addresses import CLUSTER_NAME, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client.contexts import Config, Context, load_config
@@ -92,7 +92,7 @@ def of_context(context: Context) -> Credentials:
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:
     """The text of a file of this pod's ServiceAccount; "" outside of pods."""
-    folder = environment.get(pod_account.VARIABLE)
+    folder = environment.get(service_account_files.VARIABLE)
     return read_text(f"{folder}/{name}") if folder else ""
 
 
@@ -100,7 +100,7 @@ def find_server(environment: Mapping[str, str] = os.environ) -> str:
     """The masters' addresses, for a client that is given none. Raises: OrchestraError."""
     config = load_config(environment)
     named = environment.get("ORCHESTRA_SERVER") or config.contexts.get(config.current, Context()).server
-    return named or pod_file(pod_account.SERVER, environment) or DEFAULT_SERVER
+    return named or pod_file(service_account_files.SERVER, environment) or DEFAULT_SERVER
 
 
 def find_credentials(
@@ -116,9 +116,9 @@ def find_credentials(
             # A service may have the HOME of a user whose files it cannot read.
             config = Config("")
     found = of_context(_context_for(target, config, environment))
-    if not any(found) and (folder := environment.get(pod_account.VARIABLE)):
-        authorities = pod_file(pod_account.AUTHORITIES, environment).encode()
-        found = Credentials(authorities, token_file=f"{folder}/{pod_account.TOKEN}")
+    if not any(found) and (folder := environment.get(service_account_files.VARIABLE)):
+        authorities = pod_file(service_account_files.AUTHORITIES, environment).encode()
+        found = Credentials(authorities, token_file=f"{folder}/{service_account_files.TOKEN}")
     names = ("CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN")
     return found.overridden(*(environment.get(f"ORCHESTRA_{name}", "") for name in names))
 

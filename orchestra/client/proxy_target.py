@@ -15,7 +15,7 @@ from orchestra.objects.network.proxy_targets import (
     port_of_pod,
     ready_places,
 )
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 
 __all__ = ["Target", "keep_awake", "parse_target", "pod_port", "service_endpoint"]

@@ -8,8 +8,8 @@ from typing import Any, Final, Self
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.client.calls.kinds import explained
 from orchestra.client.connection import Attempts, Connection, Endpoint
-from orchestra.client.custom import explained
 from orchestra.client.requests import received
 from orchestra.client.types import EventType, WatchEvent
 from orchestra.objects.kinds import Kind, unwrap

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.manifests import load_documents

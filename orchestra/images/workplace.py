@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import cache_folder
+from orchestra.base.system.portability import cache_folder
 from orchestra.images.oci.digests import digest_of
 
 

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final, NamedTuple
 
-from orchestra.base.local_sockets import table_lines
+from orchestra.base.system.local_sockets import table_lines
 from orchestra.objects.network.ranges import Network
 from orchestra.objects.validation.addresses import cidr_problem
 

@@ -16,8 +16,8 @@ from orchestra.base.errors import (
     OrchestraError,
     Unavailable,
 )
-from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
+from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject

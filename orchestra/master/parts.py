@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.api.grpc.server import ApiServer
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.network import MasterNetwork

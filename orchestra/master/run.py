@@ -23,10 +23,10 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.api.requests.tokens import first_token_signer
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import SystemClock
-from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import ApiError
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.base.log import get_logger
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.images.registry.disk import FOLDER
 from orchestra.images.registry.service import RegistryService

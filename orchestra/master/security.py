@@ -10,8 +10,8 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
+from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.control.insight.history.changes import Changes
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard

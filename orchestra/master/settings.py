@@ -18,7 +18,7 @@ from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
     from orchestra.control.demand.shapes import Shape
-    from orchestra.objects.nodes.windows import Window
+    from orchestra.objects.nodes.maintenance_windows import Window
 
 # How often an idle etcd watch is told of progress; etcd's default.
 PROGRESS_SECONDS = 600.0

@@ -21,7 +21,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
-from orchestra.base.own_sockets import duplicate, endpoint_of, tcp_connections
+from orchestra.base.system.process_sockets import duplicate, endpoint_of, tcp_connections
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable

@@ -2,7 +2,7 @@
 
 import re
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import meta
 
 INT = 0

@@ -5,7 +5,7 @@ Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 
 import re
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 # If any node has this label with "true", only such nodes run the proxy. One with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"

@@ -8,7 +8,7 @@ import re
 from functools import lru_cache, total_ordering
 from typing import Final
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 
 NANO: Final = 1_000_000_000

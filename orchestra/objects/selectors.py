@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name

@@ -16,7 +16,7 @@ from orchestra.client.waiting.watches import follow, gone, until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import apps, core
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper

@@ -9,7 +9,7 @@ from joserfc import jwt
 from joserfc.jwk import KeySet
 
 from orchestra.base.errors import Unauthorized
-from orchestra.base.pod_account import MOUNT_PATH
+from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from orchestra.objects.kinds import CLUSTER_ROLE_BINDING, CONFIG_MAP, SERVICE_ACCOUNT

@@ -3,7 +3,7 @@
 import yaml
 
 from orchestra.objects.kinds import DEPLOYMENT
-from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
 from orchestra.pb import apps, core
 from tests.integration.shell import Shell
 

@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 import atexit, gc, os, sys, threading
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 
 class Garbage:
     def __del__(self, write=os.write):

@@ -10,9 +10,9 @@ from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns
-from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.inline_validation import NeedsTime, quickly
 from orchestra.objects.pattern_worker_hook import PatternWorker
-from orchestra.objects.schemas.effort import Effort
+from orchestra.objects.schemas.work_limit import Effort
 from orchestra.pb import core
 from scripts.cost_fuzzer.growing import grow
 from tests.integration.clusters import cluster_of

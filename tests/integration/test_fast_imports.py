@@ -9,7 +9,7 @@ from pathlib import Path
 _PROGRAM = """
 import sys, orchestra
 from importlib.machinery import SourceFileLoader
-from orchestra.base.fast_imports import use_fast_imports
+from orchestra.base.startup.fast_imports import use_fast_imports
 
 use_fast_imports()
 orchestra.__path__ = [sys.argv[1]]

@@ -3,7 +3,7 @@
 from tests.integration.objects.test_imports import loaded_by
 
 SERVER_ONLY = """
-from orchestra.base.lazy_modules import defer_aiohttp_client
+from orchestra.base.startup.lazy_modules import defer_aiohttp_client
 defer_aiohttp_client()
 import orchestra.aio.rpc.http2.http1
 """
@@ -17,7 +17,7 @@ with ThreadPoolExecutor(len(names)) as threads:
 assert not hasattr(aiohttp, "no_such_name")
 """
 STANDARD_MODULES = """
-from orchestra.base.lazy_modules import defer_standard_modules
+from orchestra.base.startup.lazy_modules import defer_standard_modules
 defer_standard_modules()
 import asyncio, resource, tokenize
 
@@ -37,7 +37,7 @@ assert dedent("  a") == "a"
 """
 PARSES_A_NAME = r"""
 import re
-from orchestra.base.lazy_x509 import import_x509
+from orchestra.base.startup.lazy_x509 import import_x509
 
 standard_compile = re.compile
 import_x509()

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from orchestra.base.errors import TooManyRequests
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.hosts.local.addresses import free_ports

@@ -6,13 +6,13 @@ import sys
 
 import pytest
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import TooLarge
 from orchestra.base.memo import RecursiveMemo
-from orchestra.base.pauses import LONG_BYTES, PAUSE, weight
+from orchestra.base.offloading import LONG_BYTES, PAUSE, weight
 from orchestra.objects.syntax.json_values import load_json
 
-MANY = long_json.VALUES_AT_ONCE + 1
+MANY = large_json.VALUES_AT_ONCE + 1
 
 
 def in_a_thread(work):
@@ -43,10 +43,10 @@ def in_a_thread(work):
     ids=["list", "map"],
 )
 def test_large_json_can_be_interrupted_and_is_the_same(value):
-    text, calls = in_a_thread(lambda: long_json.encoder(sort_keys=True, ensure_ascii=False)(value))
+    text, calls = in_a_thread(lambda: large_json.encoder(sort_keys=True, ensure_ascii=False)(value))
     assert text == json.dumps(value, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
     assert calls > MANY
-    parsed, calls = in_a_thread(lambda: long_json.loads(text.encode()))
+    parsed, calls = in_a_thread(lambda: large_json.loads(text.encode()))
     assert parsed == value
     assert calls > MANY
 
@@ -54,7 +54,7 @@ def test_large_json_can_be_interrupted_and_is_the_same(value):
 @pytest.mark.parametrize("end", ["1\u0663]", "]", "1"])
 def test_large_json_is_as_strict(end):
     with pytest.raises(ValueError):
-        in_a_thread(lambda: long_json.loads("[" + "0," * MANY + end))
+        in_a_thread(lambda: large_json.loads("[" + "0," * MANY + end))
 
 
 def test_too_many_values_are_refused_before_they_are_parsed():

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 
 def test_it_matches_with_its_flags() -> None:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.base import rootless
+from orchestra.base.system import rootless
 from orchestra.objects.pods.isolation import unmet
 
 

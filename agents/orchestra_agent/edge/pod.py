@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Protocol
 
-from orchestra.base.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxy as Program
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.edge import manifest

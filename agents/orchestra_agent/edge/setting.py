@@ -3,7 +3,7 @@
 import stat
 from pathlib import Path
 
-from orchestra.base.haproxy import HAProxy as Program
+from orchestra.base.system.haproxy import HAProxy as Program
 from orchestra_agent.edge.manifest import USER, Setting
 from orchestra_agent.rootless import ids
 

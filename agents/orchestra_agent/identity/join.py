@@ -9,9 +9,9 @@ This is only the entry point, which makes the imports of `join_request.py` cheap
 
 import sys
 
-from orchestra.base.fast_imports import use_fast_imports
-from orchestra.base.lazy_protobuf import defer_python_messages
-from orchestra.base.starting import pause_collections, skip_last_collections
+from orchestra.base.startup.fast_imports import use_fast_imports
+from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
+from orchestra.base.startup.lazy_protobuf import defer_python_messages
 
 if __name__ == "__main__":
     pause_collections()

@@ -11,7 +11,7 @@ from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.base.local_sockets import other_end
+from orchestra.base.system.local_sockets import other_end
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.keys import new_key, public_key_of

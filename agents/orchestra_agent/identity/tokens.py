@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError, Code, Tls
-from orchestra.base import pod_account
+from orchestra.base import service_account_files
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.service_accounts import (
     TOKEN_SECONDS,
@@ -146,7 +146,7 @@ class PodTokens:
                 token = self._node.take_offered(self._pod.metadata.uid, identity.state)
                 token = token or (await self._ask(identity, automatic=is_unasked)).token.encode()
             except CallError:
-                self._provide(identity, tls, self._read(pod_account.TOKEN) or b"")
+                self._provide(identity, tls, self._read(service_account_files.TOKEN) or b"")
                 raise
             if token:
                 self._provide(identity, tls, token)
@@ -180,19 +180,19 @@ class PodTokens:
 
     def _provide(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
         texts = {
-            pod_account.AUTHORITIES: tls.authorities,
-            pod_account.NAMESPACE: self._pod.metadata.namespace.encode(),
-            pod_account.SERVER: self._masters(identity.state.masters).encode(),
-            pod_account.TOKEN: token,
+            service_account_files.AUTHORITIES: tls.authorities,
+            service_account_files.NAMESPACE: self._pod.metadata.namespace.encode(),
+            service_account_files.SERVER: self._masters(identity.state.masters).encode(),
+            service_account_files.TOKEN: token,
         }
         folder = Path(self._path)
-        own = Path(self._path, pod_account.TOKEN)
+        own = Path(self._path, service_account_files.TOKEN)
         # A pod of version 0.4.0 keeps its plain files.
         if self._is_like_kubelet and (own.is_symlink() or not own.exists()):
             files = {name: File(text, _FILE_MODE) for name, text in texts.items()}
             # An ordinary user may lack the ids of the token's owner.
             if not ids.machine_user():
-                files[pod_account.TOKEN] = token_file(token, self._pod.spec)
+                files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
             provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
             write_files(folder, files, fs_group(self._pod))
         else:

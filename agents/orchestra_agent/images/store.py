@@ -10,7 +10,7 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference

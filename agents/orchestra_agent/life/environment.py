@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET

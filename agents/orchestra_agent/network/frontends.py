@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.objects.network.dns_service import is_served_by_nodes
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.network.layout import DNS_PORT, Layout

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from orchestra.base import rootless
+from orchestra.base.system import rootless
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import (
     DUMP,

@@ -9,7 +9,7 @@ and all packets of other protocols, renew the time-out of an element, so that th
 
 from typing import Final
 
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.base_rules import WITH_PORTS, keyword
 from orchestra_agent.network.layout import Names
 

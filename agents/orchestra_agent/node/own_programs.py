@@ -4,7 +4,7 @@ import os
 import re
 import struct
 
-from orchestra.base.systems import own_libc
+from orchestra.base.system.portability import own_libc
 from orchestra.images.oci.labels import DEFAULT_PATH
 from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, Target

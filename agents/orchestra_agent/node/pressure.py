@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestra.base.errors import UsageError
 from orchestra.base.records import dataclass
-from orchestra.base.room import BYTES_THRESHOLD, INODES_THRESHOLD, share_of
+from orchestra.base.system.disk_space import BYTES_THRESHOLD, INODES_THRESHOLD, share_of
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes

@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
 from orchestra_agent.kernel import netns
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import field, replace
 from pathlib import Path
 
-from orchestra.base import pod_account
+from orchestra.base import service_account_files
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
@@ -131,8 +131,10 @@ def container_spec(
     is_late = in_image and container.name in late
     if context.account is not None and not is_late and not (mounted and _covers_account(mounts, in_image)):
         source = str(context.account)
-        mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source, kind="token"))
-        environment.setdefault(pod_account.VARIABLE, pod_account.MOUNT_PATH if mounted else source)
+        mounts.append(VolumeMount(source, service_account_files.MOUNT_PATH, True, source, kind="token"))
+        environment.setdefault(
+            service_account_files.VARIABLE, service_account_files.MOUNT_PATH if mounted else source
+        )
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
@@ -174,9 +176,9 @@ def _covers_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
     """Whether a volume is at the place of the token. Without an image, also one above it but an emptyDir."""
     for mount in mounts:
         target = os.path.normpath(f"/{mount.target.lstrip('/')}").rstrip("/")
-        if in_image and target != pod_account.MOUNT_PATH:
+        if in_image and target != service_account_files.MOUNT_PATH:
             continue
-        for path in (pod_account.MOUNT_PATH, pod_account.MOUNT_PATH.removeprefix("/var")):
+        for path in (service_account_files.MOUNT_PATH, service_account_files.MOUNT_PATH.removeprefix("/var")):
             if path == target or (path.startswith(f"{target}/") and mount.kind not in ("disk", "memory")):
                 return True
     return False

@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
-from orchestra.objects.traffic.ends import PortName, named_ports
 from orchestra.objects.traffic.indexes import SelectorIndex
+from orchestra.objects.traffic.peers import PortName, named_ports
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire

@@ -17,10 +17,10 @@ import zlib
 from typing import Final
 
 from orchestra.aio.waiting import in_thread
-from orchestra.base import rootless
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
+from orchestra.base.system import rootless
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.kernel import netns
 from orchestra_agent.node.data_dir import FILES_UMASK, NETWORK_FILE, locked

@@ -14,7 +14,7 @@ import sys
 import time
 from typing import Final
 
-from orchestra.base.descriptors import raise_open_files_limit
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.rootless import uplink
 from orchestra_agent.runtime.spawner import process_tags, syscalls
 

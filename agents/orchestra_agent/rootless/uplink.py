@@ -16,7 +16,7 @@ import tempfile
 from ipaddress import IPv4Network
 from typing import Final
 
-from orchestra.base import rootless
+from orchestra.base.system import rootless
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.rtnetlink import Route, Rtnetlink
 from orchestra_agent.network import devices, nftables

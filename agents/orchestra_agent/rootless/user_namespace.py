@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from orchestra.base import rootless
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system import rootless
 from orchestra_agent.images.layout import Layout
 from orchestra_agent.rootless.ids import own
 from orchestra_agent.runtime.launcher import SpawnerFiles

@@ -6,7 +6,7 @@ It forbids what the default profiles of container engines forbid. Source: apparm
 import subprocess
 from pathlib import Path
 
-from orchestra.base.rootless import program
+from orchestra.base.system.rootless import program
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
 from orchestra_agent.runtime.spawner import syscalls
 

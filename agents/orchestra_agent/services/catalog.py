@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL, is_asleep
 from orchestra_agent.services.saved_services import decode_services, encode_services

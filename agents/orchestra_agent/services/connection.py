@@ -10,7 +10,7 @@ import socket
 from functools import partial
 from typing import Final, Protocol, cast
 
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.routes import Address
 from orchestra_agent.services.sockets import connect

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 

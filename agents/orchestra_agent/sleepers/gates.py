@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.sleepers.listening import until_listening
 from orchestra_agent.sleepers.sleepers import REPEAT_S
 

@@ -4,7 +4,7 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.network.frontends import PROTOCOLS, Frontend
 from orchestra_agent.services.catalog import Key

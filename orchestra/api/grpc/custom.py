@@ -9,12 +9,12 @@ from google.protobuf.struct_pb2 import Value
 
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.form import Form
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, NotFound, invalid, too_many_values
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.custom import Version
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.resources import Resource
@@ -123,7 +123,7 @@ class CustomForm(Form):
     def _message(self, obj: UntypedObject) -> api.CustomObject:
         message = api.CustomObject(api_version=obj.apiVersion, kind=obj.kind, metadata=obj.metadata)
         text = obj.content or b"{}"
-        if self._as_struct and _fits_struct(content := long_json.loads(text)):
+        if self._as_struct and _fits_struct(content := large_json.loads(text)):
             message.fields.SetInParent()
             message.fields.update(content)
         else:

@@ -23,7 +23,7 @@ from orchestra.api.requests.objects import (
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import POD, UntypedObject, wrap
 from orchestra.pb import api_v1_pb2 as api

@@ -5,7 +5,7 @@ from typing import Any
 
 from orchestra.aio.turns import compute_in_thread
 from orchestra.api.grpc.naming import custom_named, no_such_resource
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.kinds import kind_named
@@ -35,7 +35,7 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
 
 
 def _schema_text(form: Any) -> str:
-    return long_json.encoder()(schema_to_json(form.props()))
+    return large_json.encoder()(schema_to_json(form.props()))
 
 
 def _served(form: Any) -> api.ServedKind:

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 from orchestra.aio.rpc.web import Request
 from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
-from orchestra.base.pauses import weight
+from orchestra.base.offloading import weight
 
 T = TypeVar("T")
 

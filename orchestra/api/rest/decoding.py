@@ -10,7 +10,7 @@ from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import count_values, from_wire
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.generic.strict import wrong_kind
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.recording import with_visible_reset

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from orchestra.api.rest.status import NotAcceptable
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.codec.text import json_of
 from orchestra.pb import meta
@@ -33,7 +33,7 @@ _VERSIONS: Final = {META_GROUP: ("v1", "v1beta1"), "apidiscovery.k8s.io": ("v2",
 _ACCEPT_CHARS_MAX: Final = 2048
 # Go's encoder ends an Unknown with an empty contentEncoding and an empty contentType.
 _UNKNOWN_END: Final = b"\x1a\x00\x22\x00"
-_compact: Final = long_json.encoder()
+_compact: Final = large_json.encoder()
 
 
 class Type(NamedTuple):
@@ -118,7 +118,7 @@ def one(form: Format, type_: Type, encoded: bytes) -> bytes:
             (_envelope(type_.api_version, type_.kind), varint(len(encoded)), encoded, _UNKNOWN_END)
         )
     text = typed_json(type_, encoded)
-    return document(form, long_json.loads(text)) if form.pretty or form.media == YAML else text + b"\n"
+    return document(form, large_json.loads(text)) if form.pretty or form.media == YAML else text + b"\n"
 
 
 def typed_json(type_: Type, encoded: bytes) -> bytes:
@@ -182,12 +182,12 @@ def with_items(form: Format, rest: dict[str, Any], name: str, items: Iterable[by
     if form.media == YAML:
         yield document(form, rest) + name.encode() + b":"
         for count, item in enumerate(items, 1):
-            yield b"\n" * (count == 1) + document(form, [long_json.loads(item)])
+            yield b"\n" * (count == 1) + document(form, [large_json.loads(item)])
         yield b"" if count else b" []\n"
     elif form.pretty:
         yield document(form, rest)[:-2] + b',\n  "%b": [' % name.encode()
         for count, item in enumerate(items, 1):
-            yield b"," * (count > 1) + (b"\n" + document(form, long_json.loads(item))).replace(
+            yield b"," * (count > 1) + (b"\n" + document(form, large_json.loads(item))).replace(
                 b"\n", b"\n    "
             )
         yield b"\n  ]\n}" if count else b"]\n}"

@@ -13,10 +13,10 @@ from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
 from orchestra.api.rest.terraform import as_seen_by
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import cells, column_definitions
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject
@@ -110,7 +110,7 @@ class Showing:
         if self.form.as_kind == TABLE:
             body = self.table(encoded)
             if self.form.pretty or self.form.media == formats.YAML:
-                body = formats.document(self.form, long_json.loads(body))
+                body = formats.document(self.form, large_json.loads(body))
         else:
             body = formats.one(self.form, self.type, self.converted(encoded))
         return Reply(status, (("content-type", self.form.media),), body)

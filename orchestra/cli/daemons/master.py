@@ -3,7 +3,7 @@
 import asyncio
 
 from orchestra.base.errors import UsageError
-from orchestra.base.lazy_x509 import import_x509
+from orchestra.base.startup.lazy_x509 import import_x509
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of

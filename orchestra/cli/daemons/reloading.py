@@ -10,7 +10,7 @@ from orchestra.aio.hangups import listen_for_hangups
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.cli.daemons.flag_sources import FlagSources, Merged
 
 T = TypeVar("T")

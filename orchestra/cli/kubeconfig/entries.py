@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from orchestra.aio.rpc.http2.sockets import dial
 from orchestra.base.addresses import CLUSTER_NAME, host_and_port, is_loopback
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import IS_WINDOWS, socket_failure
+from orchestra.base.system.portability import IS_WINDOWS, socket_failure
 from orchestra.cli.kubeconfig.files import Entries, Origin
 from orchestra.cli.kubeconfig.plugin import API_GROUP, VERSION_VARIABLE, PortTaken, ask_forwarder
 from orchestra.cli.kubeconfig.profiles import (

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.files import file_to_replace
-from orchestra.base.systems import BINARY
+from orchestra.base.system.files import file_to_replace
+from orchestra.base.system.portability import BINARY
 from orchestra.cli.kubeconfig.locations import MARK_NAME
 from orchestra.client.context_writing import write_file
 from orchestra.objects.syntax.documents import BYTES_MAX, read_value

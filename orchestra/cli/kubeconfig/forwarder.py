@@ -14,7 +14,7 @@ from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
 from orchestra.cli.relay import CHUNK_BYTES, PATIENT_SECONDS, Relay, connect, pass_on, untrusted
 

@@ -12,7 +12,7 @@ import time
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, clients_folder, greeting, load_profile
 
 API_GROUP: Final = "client.authentication.k8s.io"

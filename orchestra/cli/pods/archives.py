@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import BinaryIO, Final, Protocol
 
 from orchestra.base.errors import OrchestraError, Reported
-from orchestra.base.files import kind_of_file
-from orchestra.base.systems import IS_WINDOWS, NAME, file_name_for, is_executable, link_target
+from orchestra.base.system.files import kind_of_file
+from orchestra.base.system.portability import IS_WINDOWS, NAME, file_name_for, is_executable, link_target
 
 BLOCK_BYTES: Final = 1 << 18
 # The limit of Linux.

@@ -21,7 +21,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.objects.workloads.sleeping import is_waiting, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import is_waiting, waking_replicas
 from orchestra.pb import core
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import in_daemon_thread
-from orchestra.base.systems import IS_LINUX, IS_WINDOWS, is_terminal
+from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, is_terminal
 from orchestra.cli.session import Session
 from orchestra.cli.sink import Sink
 from orchestra.client import Exchange
@@ -44,7 +44,7 @@ async def _read(fd: int) -> bytes:
             await _readable(fd)
             return os.read(fd, _PIECE)
     if IS_WINDOWS and is_terminal(fd):
-        from orchestra.base import windows_console
+        from orchestra.base.system import windows_console
 
         return await in_daemon_thread(partial(windows_console.read, fd))
     return await in_daemon_thread(partial(os.read, fd, _PIECE))
@@ -76,7 +76,7 @@ def raw(fd: int) -> Iterator[None]:
 @contextmanager
 def _raw_mode(fd: int) -> Iterator[None]:
     if IS_WINDOWS:
-        from orchestra.base import windows_console
+        from orchestra.base.system import windows_console
 
         with windows_console.raw(fd):
             yield

@@ -14,7 +14,7 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import port_text
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.strategies.namespace import NAME_LABEL
-from orchestra.objects.traffic.ends import End, Role
+from orchestra.objects.traffic.peers import End, Role
 from orchestra.objects.traffic.verdicts import (
     Connection,
     Fit,

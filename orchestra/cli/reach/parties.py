@@ -26,7 +26,7 @@ from orchestra.objects.pods.network import lasting_ports
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
-from orchestra.objects.traffic.ends import (
+from orchestra.objects.traffic.peers import (
     DNS_END,
     PROXY_END,
     PROXY_LABELS,
@@ -41,7 +41,7 @@ from orchestra.objects.traffic.ends import (
 from orchestra.objects.traffic.verdicts import World
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.ports import PROTOCOLS
-from orchestra.objects.workloads.sleeping import is_waiting
+from orchestra.objects.workloads.scale_to_zero import is_waiting
 from orchestra.pb import core
 
 

@@ -13,7 +13,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.cli.reach.parties import Target
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
-from orchestra.objects.traffic.ends import DNS_END, End, Role, machine_end, node_ends
+from orchestra.objects.traffic.peers import DNS_END, End, Role, machine_end, node_ends
 from orchestra.objects.traffic.verdicts import Connection, address_of, peers_of
 from orchestra.pb import core, meta, networking
 

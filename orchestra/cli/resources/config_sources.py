@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.base.files import kind_of_file
 from orchestra.base.records import dataclass
+from orchestra.base.system.files import kind_of_file
 from orchestra.objects import names
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.validation.config import BYTES_MAX
+from orchestra.objects.validation.config_data import BYTES_MAX
 from orchestra.pb import core
 
 # Replaces digits and vowels that could form words. Source: kubectl's pkg/util/hash.

@@ -14,8 +14,8 @@ from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.patches import clone
 from orchestra.objects.schemas import Schema
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import apiextensions
 
 _RULES = "x-kubernetes-validations"

@@ -1,7 +1,7 @@
 """`orchestra attach` connects to the standard streams of a running container."""
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import is_terminal
+from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named

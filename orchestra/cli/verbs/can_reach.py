@@ -10,7 +10,7 @@ from orchestra.cli.reach.parties import party_of, port_of, targets_of
 from orchestra.cli.reach.paths import Paths
 from orchestra.cli.reach.reading import Reading
 from orchestra.cli.session import Session
-from orchestra.objects.traffic.ends import Role
+from orchestra.objects.traffic.peers import Role
 
 
 async def _can_reach(session: Session) -> int:

@@ -3,7 +3,7 @@
 import os
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import STANDARD_INPUT
+from orchestra.base.system.portability import STANDARD_INPUT
 from orchestra.cli.command import Command
 from orchestra.cli.config import with_context, with_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest, NotFound, OrchestraError, UsageError
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.pods.archives import BLOCK_BYTES, pack, unpack

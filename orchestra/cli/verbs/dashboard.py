@@ -10,7 +10,7 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
-from orchestra.base.systems import IS_LINUX, socket_failure
+from orchestra.base.system.portability import IS_LINUX, socket_failure
 from orchestra.cli.command import Command
 from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag

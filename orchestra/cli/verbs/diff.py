@@ -22,7 +22,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
-from orchestra.base.systems import command_words, file_name_for
+from orchestra.base.system.portability import command_words, file_name_for
 from orchestra.cli.command import Command
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest

@@ -5,7 +5,7 @@ from dataclasses import field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.records import dataclass
-from orchestra.base.systems import IS_LINUX, NAME, needs_linux
+from orchestra.base.system.portability import IS_LINUX, NAME, needs_linux
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED

@@ -20,7 +20,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
-from orchestra.base.systems import IS_WINDOWS, command_words, file_name_for
+from orchestra.base.system.portability import IS_WINDOWS, command_words, file_name_for
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR

@@ -1,7 +1,7 @@
 """`orchestra exec` runs a command in a container."""
 
 from orchestra.base.errors import UsageError
-from orchestra.base.systems import IS_WINDOWS, is_terminal
+from orchestra.base.system.portability import IS_WINDOWS, is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named

@@ -7,7 +7,7 @@ from functools import partial
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import is_terminal
+from orchestra.base.system.portability import is_terminal
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import is_terminal
+from orchestra.base.system.portability import is_terminal
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session

@@ -22,7 +22,7 @@ from orchestra.cli.resources.arguments import Selection, select_served, views_na
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import Kind, UntypedObject, kind_of
-from orchestra.objects.workloads.sleeping import ASLEEP, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, waking_replicas
 
 if TYPE_CHECKING:
     from orchestra.client import WatchEvent
@@ -90,7 +90,7 @@ def _print_tables(
 
 def _hint_at_sleepers(session: Session, objects: Sequence[UntypedObject]) -> None:
     """A table shows a sleeping workload like one that was scaled to 0, as programs expect of its columns."""
-    from orchestra.objects.validation.sleeping import SLEEPING_KINDS
+    from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"

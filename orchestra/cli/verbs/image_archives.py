@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import IO, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.files import file_to_replace
-from orchestra.base.systems import STANDARD_INPUT
+from orchestra.base.system.files import file_to_replace
+from orchestra.base.system.portability import STANDARD_INPUT
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
 from orchestra.cli.printing.sizes import size_text

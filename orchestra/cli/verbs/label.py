@@ -142,7 +142,7 @@ async def _one(
             dry_run=changes.server_only,
         )
     if kind.is_built_in:
-        from orchestra.objects.validation.sleeping import sleeping_warnings
+        from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
 
         for warning in sleeping_warnings(answer):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):

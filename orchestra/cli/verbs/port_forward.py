@@ -6,7 +6,7 @@ from errno import EADDRINUSE
 from typing import NamedTuple, cast
 
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
-from orchestra.base.systems import socket_failure
+from orchestra.base.system.portability import socket_failure
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
@@ -18,7 +18,7 @@ from orchestra.client.waiting.watches import until
 from orchestra.objects import intstr, names
 from orchestra.objects.kinds import POD, SERVICE, UntypedObject
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra.pb import core
 
 _LOCALHOST = ("127.0.0.1", "::1")

@@ -35,7 +35,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, RESTARTED_AT
 from orchestra.objects.workloads.rollouts import ROLLED_OUT, rollout_status
-from orchestra.objects.workloads.sleeping import sleep_text
+from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.objects.workloads.templates import bare_template, same_template
 from orchestra.pb import core
 

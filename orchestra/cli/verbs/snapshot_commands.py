@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
-from orchestra.base.files import file_to_replace
-from orchestra.base.systems import IS_WINDOWS, needs_linux
+from orchestra.base.system.files import file_to_replace
+from orchestra.base.system.portability import IS_WINDOWS, needs_linux
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups

@@ -14,7 +14,7 @@ from functools import partial
 from orchestra.aio.lifetime import run_until_stopped
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
-from orchestra.base.descriptors import raise_open_files_limit
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.cli.relay import Relay, pass_on, untrusted
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from orchestra.aio.lifetime import run_until_stopped
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.line import PIPE_CLOSED, report
 from orchestra.cli.verbs.up_progress import Progress, run_and_report
 from orchestra.hosts.local.hibernation import (

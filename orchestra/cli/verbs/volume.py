@@ -17,7 +17,7 @@ from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
-from orchestra.objects.volumes.standing import NO_FAILOVER
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import storage
 
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool")

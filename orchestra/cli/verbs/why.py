@@ -36,7 +36,7 @@ from orchestra.control.why.admitting import checked_here, is_denied
 from orchestra.control.why.asking import Result, ask
 from orchestra.control.why.reading import Reading
 from orchestra.objects.kinds import NODE, POD, UntypedObject, kind_named, kind_of
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
 # The exit code if a pod gets no node, or another subject is not well. 1 and 2 mean that there is no answer.

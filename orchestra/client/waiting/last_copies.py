@@ -8,7 +8,12 @@ from orchestra.base.errors import Forbidden, NotFound, NotSupported
 from orchestra.client.client import Client
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.volumes.standing import claim_of, lacks_last_copy, left_uncopied, why_no_last_copy
+from orchestra.objects.volumes.failover_readiness import (
+    claim_of,
+    lacks_last_copy,
+    left_uncopied,
+    why_no_last_copy,
+)
 
 _POLL_SECONDS: Final = (0.05, 2.0)
 

@@ -23,7 +23,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import Forbidden
-from orchestra.base.systems import socket_failure
+from orchestra.base.system.portability import socket_failure
 from orchestra.objects.kinds import EVENT, INGRESS
 from orchestra.objects.network.exposing import (
     Route,

@@ -6,7 +6,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, POD, SERVICE, UntypedObject, kind_for
 from orchestra.objects.traffic.drops import DROPPED, with_name
-from orchestra.objects.traffic.ends import End
+from orchestra.objects.traffic.peers import End
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.events import Recorder

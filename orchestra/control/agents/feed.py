@@ -33,7 +33,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.pods.token_volume import for_agent
-from orchestra.objects.workloads.sleeping import WAKES, wakes
+from orchestra.objects.workloads.scale_to_zero import WAKES, wakes
 from orchestra.store.informer import BY_NODE, Informer, Informers
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.

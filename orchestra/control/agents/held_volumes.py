@@ -20,7 +20,7 @@ from orchestra.objects.volumes.copies import (
     read_copies,
     write_copies,
 )
-from orchestra.objects.volumes.standing import STANDING
+from orchestra.objects.volumes.failover_readiness import STANDING
 from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance, version_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage

@@ -8,7 +8,7 @@ import random
 from typing import Final
 
 from orchestra.base.addresses import host_port
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.nodes.images import NAME_CHARS_MAX, SHARED_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 

@@ -24,9 +24,9 @@ from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informers
 
 if TYPE_CHECKING:
-    from orchestra.objects.traffic.ends import End
     from orchestra.objects.traffic.groups import Order
-    from orchestra.objects.traffic.needs import Needs
+    from orchestra.objects.traffic.node_needs import Needs
+    from orchestra.objects.traffic.peers import End
 
 log = get_logger("agents")
 
@@ -158,7 +158,7 @@ class PolicyFeed:
 
     def _begin(self) -> None:
         """Starts with an empty model, to which the next round adds all objects."""
-        from orchestra.objects.traffic.needs import Needs
+        from orchestra.objects.traffic.node_needs import Needs
 
         self._needs = Needs(self._send)
         self._lacks_pods = True

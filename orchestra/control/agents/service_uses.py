@@ -8,7 +8,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.objects.kinds import UntypedObject
-from orchestra.objects.workloads.sleeping import is_waiting
+from orchestra.objects.workloads.scale_to_zero import is_waiting
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.informer import Informer
 

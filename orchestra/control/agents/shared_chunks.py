@@ -12,7 +12,7 @@ from orchestra.aio.slices import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
 from orchestra.control.controllers.plans.endpoints import SERVICE_NAME_LABEL
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery
 

@@ -14,7 +14,7 @@ from orchestra.control.agents.held_volumes import believe, brought_back
 from orchestra.control.controllers.writes import delete_options, unless_gone
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, POD
-from orchestra.objects.volumes.standing import claim_of
+from orchestra.objects.volumes.failover_readiness import claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.pace import Pace
 from orchestra.base.records import dataclass
+from orchestra.base.token_bucket import Pace
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,

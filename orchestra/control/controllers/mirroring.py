@@ -6,7 +6,7 @@ Endpoints into slices. It has a queue of its own, so that agents never wait for 
 
 from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.pace import Pace
+from orchestra.base.token_bucket import Pace
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of, write_slices
 from orchestra.control.controllers.plans import mirroring

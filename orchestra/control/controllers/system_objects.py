@@ -8,7 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, UntypedObject, kind_of
-from orchestra.objects.pods import priorities
+from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
 from orchestra.store.objects.admission.namespaces import PUBLIC
 

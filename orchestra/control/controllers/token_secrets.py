@@ -6,7 +6,7 @@ A token that it has not issued stays as it is, and so does a Secret whose accoun
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base import pod_account
+from orchestra.base import service_account_files
 from orchestra.control.controllers.certificates import Authority
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
@@ -75,7 +75,7 @@ class TokenSecretsReconciler:
             return DONE
         metadata = secret.metadata
         annotations = secret.metadata.annotations
-        token = secret.data.get(pod_account.TOKEN, b"")
+        token = secret.data.get(service_account_files.TOKEN, b"")
         claimed = claimed_secret(token)
         if token and claimed is None:
             return DONE
@@ -97,10 +97,10 @@ class TokenSecretsReconciler:
         annotations = filled.metadata.annotations
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
-        data[pod_account.AUTHORITIES] = authorities
-        data[pod_account.NAMESPACE] = secret.metadata.namespace.encode()
+        data[service_account_files.AUTHORITIES] = authorities
+        data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         key = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
-        if claimed_secret(data.get(pod_account.TOKEN, b"")) != (key, secret.metadata.uid):
-            data[pod_account.TOKEN] = self._authority.token(key, account, secret).encode()
+        if claimed_secret(data.get(service_account_files.TOKEN, b"")) != (key, secret.metadata.uid):
+            data[service_account_files.TOKEN] = self._authority.token(key, account, secret).encode()
         return filled

@@ -18,7 +18,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
-from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult

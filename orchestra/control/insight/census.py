@@ -23,7 +23,7 @@ from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -18,7 +18,7 @@ from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 

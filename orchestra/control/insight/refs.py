@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from orchestra.objects import kinds
 from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -16,7 +16,7 @@ from orchestra.objects.strategies.pod import summary_of
 from orchestra.objects.volumes.copies import Copies, read_copies, title
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import progress_of
-from orchestra.objects.workloads.sleeping import waking_replicas
+from orchestra.objects.workloads.scale_to_zero import waking_replicas
 from orchestra.pb import batch, core, storage
 from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, State
 

@@ -6,8 +6,8 @@ parked (no node fits: it is tried again when a change may help it, and after PAR
 
 import heapq
 
-from orchestra.base.pace import Pace
 from orchestra.base.records import dataclass
+from orchestra.base.token_bucket import Pace
 from orchestra.base.units import NS_PER_MS
 
 BACKOFF_INITIAL_MS = 50

@@ -9,7 +9,7 @@ from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import UntypedObject, kind_of
-from orchestra.objects.pods import priorities, runtime_classes, tolerations
+from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.policies import limit_ranges
 from orchestra.pb import core, meta
 
@@ -85,7 +85,7 @@ async def _needs_manifest(reading: Reading, pod: core.Pod) -> str:
 
 
 async def _admit_here(reading: Reading, pod: core.Pod) -> None:
-    tolerations.add_defaults(pod, None)
+    default_tolerations.add_defaults(pod, None)
     classes = {each.metadata.name: each for each in await reading.written(kinds.PRIORITY_CLASS)}
     name = pod.spec.priorityClassName
     found = (classes | priorities.SYSTEM).get(name) if name else priorities.default_of(classes.values())

@@ -23,7 +23,7 @@ from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, hash_of
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.replacements import owner_of
 from orchestra.objects.workloads.revisions import owned_sets
 from orchestra.objects.workloads.stateful_sets import ordinals_of

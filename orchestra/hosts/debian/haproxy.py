@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.haproxy import PROGRAM
+from orchestra.base.system.haproxy import PROGRAM
 from orchestra.hosts.debian.archive import Archive, download
 from orchestra.hosts.debian.packages import files_of
 from orchestra.images.workplace import Workplace

@@ -10,9 +10,9 @@ from typing import Final
 
 import yaml
 
-from orchestra.base import rootless
 from orchestra.base.errors import OrchestraError
-from orchestra.base.haproxy import NoHAProxy, find_haproxy
+from orchestra.base.system import rootless
+from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.facts import Facts, parse_facts
 from orchestra.hosts.doctor.purpose import Purpose

@@ -1,7 +1,7 @@
 """Brings HAProxy to the nodes of a fleet that have no fit one of their own."""
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.haproxy import why_unfit
+from orchestra.base.system.haproxy import why_unfit
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.remote import Remote

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.systems import try_lock
+from orchestra.base.system.portability import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory

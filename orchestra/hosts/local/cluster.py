@@ -18,7 +18,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import HEALTHY_SECONDS
 from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.systems import try_lock
+from orchestra.base.system.portability import try_lock
 from orchestra.hosts.local.addresses import (
     DEFAULT_PORT,
     ETCD_PORT,

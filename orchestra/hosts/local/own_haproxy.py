@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.base.haproxy import LINK, NoHAProxy, find_haproxy, user_folder
-from orchestra.base.systems import processor
+from orchestra.base.system.haproxy import LINK, NoHAProxy, find_haproxy, user_folder
+from orchestra.base.system.portability import processor
 from orchestra.client.waiting.watches import follow
 from orchestra.images.workplace import workplace
 from orchestra.objects.kinds import EVENT, POD
-from orchestra.objects.traffic.ends import PROXY_LABELS
+from orchestra.objects.traffic.peers import PROXY_LABELS
 
 if TYPE_CHECKING:
     from orchestra.client import Client

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orchestra.base import rootless
+from orchestra.base.system import rootless
 from orchestra.client.waiting.watches import follow
 from orchestra.objects.kinds import NODE, UntypedObject
 from orchestra.objects.pods.isolation import IDS_LABEL, USER_LABEL

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from orchestra.base import rootless
+from orchestra.base.system import rootless
 from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
 
 

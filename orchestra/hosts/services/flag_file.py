@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import yaml
 
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 

@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
-from orchestra.base.systems import open_to_read
+from orchestra.base.system.portability import open_to_read
 from orchestra.images.building.images import Blob, BuildError, Image, collect, encoded, image_of, index_of
 from orchestra.images.building.programs import header_of
 from orchestra.images.oci import media_types

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from orchestra.base.systems import link_target
+from orchestra.base.system.portability import link_target
 from orchestra.images.building import packages, programs
 from orchestra.images.building.dockerfiles import DockerfileBuild, dockerfile_in, find_builder
 from orchestra.images.building.folders import Entry, entries_of, executable

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orchestra.base.systems import processor
+from orchestra.base.system.portability import processor
 from orchestra.images.building.archives import read_archive
 from orchestra.images.building.dockerignore import DockerIgnore
 from orchestra.images.building.images import BuildError, Image

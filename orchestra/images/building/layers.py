@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orchestra.base.systems import IS_WINDOWS, is_executable, link_target
+from orchestra.base.system.portability import IS_WINDOWS, is_executable, link_target
 from orchestra.images.building.folders import Entry
 from orchestra.images.building.images import Blob, BuildError
 from orchestra.images.oci.digests import Digester

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.base.systems import processor
+from orchestra.base.system.portability import processor
 from orchestra.images.building.images import BuildError, Image
 from orchestra.images.oci import labels
 from orchestra.images.oci.documents import member, string_map

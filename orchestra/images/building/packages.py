@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.aio.python_programs import LEGACY_SYSTEMS, linux_markers, pip, wheel_systems
-from orchestra.base.systems import own_libc, processor
+from orchestra.base.system.portability import own_libc, processor
 from orchestra.images.building.folders import executable
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint

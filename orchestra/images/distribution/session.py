@@ -16,7 +16,7 @@ from yarl import URL
 from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
-from orchestra.base.systems import socket_failure
+from orchestra.base.system.portability import socket_failure
 from orchestra.images.distribution import tokens
 from orchestra.images.distribution.endpoints import Endpoint, Login
 from orchestra.images.distribution.errors import RegistryError, words_of

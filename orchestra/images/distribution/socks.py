@@ -10,7 +10,7 @@ import aiohttp_socks
 from yarl import URL
 
 from orchestra.aio.rpc.http2.certificates import cause_of
-from orchestra.base.systems import socket_failure
+from orchestra.base.system.portability import socket_failure
 from orchestra.images.distribution.errors import RegistryError
 
 _PORT: Final = 1080

@@ -3,7 +3,7 @@
 import hashlib
 from typing import Final
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.oci.errors import FormatError
 
 _DIGEST: Final = lazy_pattern(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")

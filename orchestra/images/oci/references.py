@@ -3,7 +3,7 @@
 import re
 from typing import Final, NamedTuple
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.oci.digests import check_digest
 from orchestra.images.oci.errors import FormatError
 

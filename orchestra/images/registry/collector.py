@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from orchestra.base.errors import Unavailable
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.registry.pieces import SPREAD_SECONDS_MAX, Pieces
 from orchestra.images.registry.records import BATCH, Records, parts_of, unwritten_since
 from orchestra.objects.kinds import REGISTRY

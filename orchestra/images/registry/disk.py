@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
 from orchestra.base.errors import Unavailable
-from orchestra.base.room import Room
-from orchestra.base.systems import sync_data
+from orchestra.base.system.disk_space import Room
+from orchestra.base.system.portability import sync_data
 from orchestra.base.uuids import uuid4_of
 from orchestra.images.oci.digests import Digester, check_digest
 from orchestra.images.registry.errors import Refusal

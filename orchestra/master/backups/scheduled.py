@@ -14,7 +14,7 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import plan
 from orchestra.master.backups.job import Job, Outcome, run_in_child

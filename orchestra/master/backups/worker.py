@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan
 from orchestra.master.backups.contents import contents_of
 from orchestra.master.backups.job import Job, Outcome

@@ -28,7 +28,7 @@ from orchestra.aio.turn_watch import TurnWatch
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logs
 from orchestra.base.errors import OrchestraError
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.master.parts import MasterParts
 from orchestra.master.processes import handing
 from orchestra.master.processes.link import Link

@@ -8,7 +8,7 @@ The first `compile` loads the parser and the functions, and the first pattern lo
 which parts are libraries.
 """
 
-from orchestra.objects.cel.access import AUTHORIZER, RESOURCE_CHECK, AccessCheck, Authorizer, Decision
+from orchestra.objects.cel.authorizer import AUTHORIZER, RESOURCE_CHECK, AccessCheck, Authorizer, Decision
 from orchestra.objects.cel.budget import CALL_COST_MAX, QUICK_COST, REQUEST_COST_MAX, Budget
 from orchestra.objects.cel.environment import Environment, Program
 from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.pauses import PAUSE, yield_to_loop_thread
+from orchestra.base.offloading import PAUSE, yield_to_loop_thread
 from orchestra.objects.cel.values import shown, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
 

@@ -5,14 +5,14 @@ Equal values have equal bytes, so that objects compare with `==`, and a response
 
 from typing import Any, Final
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 # The top-level fields that are not content.
 ENVELOPE: Final = ("apiVersion", "kind", "metadata")
 
-_dumps = long_json.encoder(sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False)
+_dumps = large_json.encoder(sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False)
 # Finds every number that Go would write otherwise, and some strings.
 _ODD_NUMBER: Final = lazy_pattern(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
 _MATCH_CHARS_MAX: Final = 19
@@ -23,7 +23,7 @@ _INT64: Final = range(-(2**63), 2**63)
 
 def content_of(obj: Any) -> dict[str, Any]:
     """Parses the content of a CustomObject that the server has written. The caller may change the result."""
-    found: dict[str, Any] = long_json.loads(obj.content or b"{}")
+    found: dict[str, Any] = large_json.loads(obj.content or b"{}")
     return found
 
 
@@ -38,7 +38,7 @@ def encoded_content(document: dict[str, Any]) -> bytes:
     try:
         text = _text(content)
         if _has_odd_number(text):
-            text = _dumps(_with_go_numbers(long_json.loads(text)))
+            text = _dumps(_with_go_numbers(large_json.loads(text)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise BadRequest(f"the object cannot be written as JSON: {error!s:.200}") from None
     try:
@@ -59,7 +59,7 @@ def _text(content: dict[str, Any]) -> str:
         return _dumps(content)
     except TypeError:
         # YAML has keys that are no strings, and these cannot be sorted among strings.
-        return _dumps(long_json.loads(long_json.encoder()(content)))
+        return _dumps(large_json.loads(large_json.encoder()(content)))
 
 
 def _with_go_numbers(value: Any) -> Any:

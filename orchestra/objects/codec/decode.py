@@ -6,7 +6,7 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Violation
 from orchestra.base.records import dataclass
 from orchestra.objects import intstr
@@ -34,7 +34,7 @@ _SURROGATE = "expected a string of Unicode characters, got half of a surrogate p
 # Later unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
-_dumps = long_json.encoder(allow_nan=False, check_circular=False)
+_dumps = large_json.encoder(allow_nan=False, check_circular=False)
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
 _ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
 _ITEM_ZEROS: dict[Shape, object] = {**_ZEROS, Shape.INT32: 0, Shape.INT64: 0, Shape.OBJECT: {}}

@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeAlias
 
 from google.protobuf.message import Message
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.memo import RecursiveMemo
 from orchestra.objects import intstr
 from orchestra.objects.codec.content import content_of
@@ -25,7 +25,7 @@ _Form: TypeAlias = Literal["set", "required", "served"]
 # The one field whose items Kubernetes writes with their apiVersion and kind.
 TYPED_FIELD = "volumeClaimTemplates"
 # Writes a JSON value as the API sends it.
-compact = long_json.encoder(ensure_ascii=False)
+compact = large_json.encoder(ensure_ascii=False)
 
 
 class _Plan:

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, shown
 
 # Protobuf's parsers refuse a message that is more than 100 deep, and a schema travels inside others.
@@ -54,7 +54,7 @@ def schema_to_json(message: Any) -> Any:
 def value_of(message: Any) -> Any:
     """The value in a message of the type JSON. It is None for text that is no JSON, which is invalid."""
     try:
-        return long_json.loads(message.raw, parse_constant=lambda _: None)
+        return large_json.loads(message.raw, parse_constant=lambda _: None)
     except (ValueError, RecursionError):
         return None
 
@@ -161,7 +161,7 @@ class SchemaReader:
     def _any(self, message: Any, value: Any, path: _Link) -> None:
         try:
             if value is not None:
-                text = long_json.encoder(allow_nan=False, sort_keys=True)(value)
+                text = large_json.encoder(allow_nan=False, sort_keys=True)(value)
                 message.raw = text.encode()
         except (TypeError, ValueError, RecursionError):
             self._wrong(path, "a value that JSON can hold", value)

@@ -19,8 +19,8 @@ from google.protobuf.message import DecodeError, Message
 
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.codec.encode import TYPED_FIELD, compact, served_converter, served_json, served_zero
+from orchestra.objects.codec.json_templates import Stencil, stencil_of
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
-from orchestra.objects.codec.stencils import Stencil, stencil_of
 from orchestra.pb import meta
 
 # When more than this is remembered, all is forgotten. What is common comes back with the next object.

@@ -5,7 +5,7 @@ Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource. The objects 
 
 from typing import Any
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.custom.version import Version
@@ -26,7 +26,7 @@ def with_status_of(content: bytes, source: bytes) -> bytes:
 
 
 def _parsed(content: bytes) -> dict[str, Any]:
-    found: dict[str, Any] = long_json.loads(content or b"{}")
+    found: dict[str, Any] = large_json.loads(content or b"{}")
     return found
 
 

@@ -20,7 +20,7 @@ from orchestra.objects.cel import (
     patterns,
 )
 from orchestra.objects.expressions.variables import AUTHORIZERS, as_field, declared, variables_type
-from orchestra.objects.haste import IS_HURRIED, NeedsTime
+from orchestra.objects.inline_validation import IS_HURRIED, NeedsTime
 
 # The expressions of one object together. The largest public policies have a tenth of this.
 CHARACTERS_MAX: Final = 256 << 10

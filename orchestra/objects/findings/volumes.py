@@ -6,7 +6,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes.copies import read_copies
-from orchestra.objects.volumes.standing import NO_FAILOVER, claim_of
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import storage
 

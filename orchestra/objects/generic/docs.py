@@ -5,22 +5,22 @@ It asks the kind's strategy first, and then the texts that several kinds share.
 
 from collections.abc import Iterator, Mapping
 
-from orchestra.objects.docs.choices import CHOICES
 from orchestra.objects.docs.cluster import CLUSTER_DOCS
 from orchestra.objects.docs.devices import DEVICE_DOCS
-from orchestra.objects.docs.drivers import DRIVER_DOCS
+from orchestra.objects.docs.enum_values import CHOICES
 from orchestra.objects.docs.meta import META_DOCS
 from orchestra.objects.docs.network import NETWORK_DOCS
 from orchestra.objects.docs.nodes import NODE_DOCS
-from orchestra.objects.docs.placement import PLACEMENT_DOCS
-from orchestra.objects.docs.pod import POD_DOCS
-from orchestra.objects.docs.pod_status import POD_STATUS_DOCS
+from orchestra.objects.docs.pods.placement import PLACEMENT_DOCS
+from orchestra.objects.docs.pods.security import SECURITY_DOCS
+from orchestra.objects.docs.pods.spec import POD_DOCS
+from orchestra.objects.docs.pods.status import POD_STATUS_DOCS
+from orchestra.objects.docs.pods.volume_drivers import DRIVER_DOCS
+from orchestra.objects.docs.pods.volumes import VOLUME_DOCS
 from orchestra.objects.docs.references import REFERENCE_DOCS
 from orchestra.objects.docs.requests import REQUEST_DOCS
 from orchestra.objects.docs.reviews import REVIEW_DOCS
-from orchestra.objects.docs.security import SECURITY_DOCS
 from orchestra.objects.docs.storage import STORAGE_DOCS
-from orchestra.objects.docs.volumes import VOLUME_DOCS
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of

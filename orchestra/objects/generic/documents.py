@@ -3,7 +3,7 @@
 from typing import Any
 
 from orchestra.objects.codec import Decoded, decode, served_json
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.packing import public

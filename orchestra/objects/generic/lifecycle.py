@@ -10,17 +10,17 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound
-from orchestra.base.pauses import yield_to_loop_thread
+from orchestra.base.offloading import yield_to_loop_thread
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.codec.zeros import keep_form, same
+from orchestra.objects.codec.zero_values import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
 from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.sleeping import SLEEPING_KINDS
-from orchestra.objects.workloads.sleeping import ASLEEP
+from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import core, meta
 
 __all__ = [
@@ -194,7 +194,7 @@ def _content_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, now_ns
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        from orchestra.objects.workloads.sleep_updates import settle_update
+        from orchestra.objects.workloads.scale_to_zero_updates import settle_update
 
         settle_update(updated, old)
     if has_spec(kind) and updated.spec != old.spec and same(updated.spec, with_defaults(old).spec):

@@ -13,8 +13,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
 from orchestra.objects.kinds import JOB, Kind, UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta
 
 # Annotations that give rights or steer agents. The right to write a subresource does not extend to them.

@@ -12,9 +12,13 @@ from orchestra.objects import names
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
-from orchestra.objects.validation.sleeping import SLEEPING_KINDS, sleeping_warnings, validate_sleeping
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.workload.scale_to_zero import (
+    SLEEPING_KINDS,
+    sleeping_warnings,
+    validate_sleeping,
+)
 
 # A strategy is asked for no more warnings than this. Some are about pairs, so there could be millions.
 WARNINGS_MAX = 200

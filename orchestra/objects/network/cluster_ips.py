@@ -9,8 +9,8 @@ from typing import Final
 
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges, Network, special_use
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL, REQUIRE_DUAL, SINGLE
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, networking
 
 API_SERVICE: Final = ("default", KUBERNETES)

@@ -6,13 +6,13 @@ from typing import Any, Final
 from orchestra.base.errors import BadRequest, Conflict, Violation
 from orchestra.objects.codec import from_json
 from orchestra.objects.codec.encode import served_json
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
-from orchestra.objects.ownership import last_applied, sets
+from orchestra.objects.ownership import field_sets, last_applied
 from orchestra.objects.ownership.entries import APPLY, Entries, Entry, Owner, released
+from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm, Form, Scope, layout_in, ownable
-from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.updates import updated
 from orchestra.objects.ownership.values import (
     Changes,
@@ -92,7 +92,7 @@ def applied(
     if scope.manager == last_applied.KUBECTL and conflicts:
         allowed = last_applied.unchanged_fields(form, before)
         conflicts = {
-            other: rest for other in conflicts if (rest := sets.difference(conflicts[other], allowed))
+            other: rest for other in conflicts if (rest := field_sets.difference(conflicts[other], allowed))
         }
     if conflicts and not force:
         raise _conflict(conflicts)
@@ -122,7 +122,7 @@ def _object(form: Form, value: Any) -> Any:
 
 def _pruned(scope: Scope, value: Any, last: Entry, owners: list[Entry]) -> Any:
     """The merged value without the fields that the manager applied last time, and that nobody owns now."""
-    if last.api_version == owners[0].api_version and not sets.difference(last.fields, owners[0].fields):
+    if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
@@ -139,18 +139,18 @@ def _pruned(scope: Scope, value: Any, last: Entry, owners: list[Entry]) -> Any:
         if other is not None:
             owned: FieldSet = {}
             for entry in owners:
-                owned = sets.union(owned, entry.fields) if entry.api_version == version else owned
+                owned = field_sets.union(owned, entry.fields) if entry.api_version == version else owned
             theirs = layout_in(other)
             all_there = _converted(whole, form, other)
             gone = _missing(theirs, all_there, _converted(rest, form, other))
-            rest = without(theirs, all_there, sets.difference(gone, with_parents(theirs, owned)))
+            rest = without(theirs, all_there, field_sets.difference(gone, with_parents(theirs, owned)))
             rest = _converted(rest, other, form)
-    result = without(layout, whole, sets.intersection(_missing(layout, whole, rest), given_up))
+    result = without(layout, whole, field_sets.intersection(_missing(layout, whole, rest), given_up))
     return _converted(result, form, scope.form)
 
 
 def _missing(layout: Layout, whole: Any, rest: Any) -> FieldSet:
-    return sets.difference(*(with_parents(layout, fields_of(layout, value)) for value in (whole, rest)))
+    return field_sets.difference(*(with_parents(layout, fields_of(layout, value)) for value in (whole, rest)))
 
 
 def _converted(value: Any, source: Form, target: Form) -> Any:
@@ -158,7 +158,7 @@ def _converted(value: Any, source: Form, target: Form) -> Any:
 
 
 def _conflict(conflicts: dict[Owner, FieldSet]) -> Conflict:
-    paths = {owner: list(sets.paths(conflicts[owner])) for owner in sorted(conflicts)}
+    paths = {owner: list(field_sets.paths(conflicts[owner])) for owner in sorted(conflicts)}
     count = sum(map(len, paths.values()))
     causes: list[Violation] = []
     lines: list[str] = []

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.objects.ownership import sets
-from orchestra.objects.ownership.sets import FieldSet
+from orchestra.objects.ownership import field_sets
+from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.objects.ownership.values import Changes
 from orchestra.pb import meta
 
@@ -26,9 +26,9 @@ class Owner(NamedTuple):
     subresource: str
 
     def __str__(self) -> str:
-        text = sets.compact(self.manager)
+        text = field_sets.compact(self.manager)
         if self.subresource:
-            text += f" with subresource {sets.compact(self.subresource)}"
+            text += f" with subresource {field_sets.compact(self.subresource)}"
         return f"{text} using {self.api_version}" if self.api_version else text
 
 
@@ -59,7 +59,7 @@ def from_messages(messages: Iterable[meta.ManagedFieldsEntry]) -> Entries:
             raise ValueError("an entry needs an operation, an apiVersion and a fieldsType")
         version = one.apiVersion if one.operation == UPDATE else ""
         owner = Owner(one.manager, one.operation, version, one.subresource)
-        found[owner] = Entry(one.apiVersion, sets.parsed(one.fieldsV1.Raw), one.time.seconds)
+        found[owner] = Entry(one.apiVersion, field_sets.parsed(one.fieldsV1.Raw), one.time.seconds)
     return found
 
 
@@ -70,7 +70,7 @@ def to_message(owner: Owner, entry: Entry) -> meta.ManagedFieldsEntry:
         operation=owner.operation,
         apiVersion=entry.api_version,
         fieldsType=FIELDS_TYPE,
-        fieldsV1=meta.FieldsV1(Raw=sets.compact(entry.fields).encode()),
+        fieldsV1=meta.FieldsV1(Raw=field_sets.compact(entry.fields).encode()),
         subresource=owner.subresource or None,
     )
 
@@ -98,11 +98,11 @@ def released(
         changes = changes_in(entry.api_version)
         if changes is None:
             continue
-        taken = sets.intersection(changes.written, entry.fields)
+        taken = field_sets.intersection(changes.written, entry.fields)
         if taken:
             conflicts[owner] = taken
-        lost = sets.union(taken, sets.intersection(changes.removed, entry.fields))
-        rest = entry.owning(sets.difference(entry.fields, lost)) if lost else entry
+        lost = field_sets.union(taken, field_sets.intersection(changes.removed, entry.fields))
+        rest = entry.owning(field_sets.difference(entry.fields, lost)) if lost else entry
         if rest.fields:
             kept[owner] = rest
     return kept, conflicts
@@ -125,6 +125,6 @@ def capped(entries: Entries) -> Entries:
         bucket = Owner(ANCIENT, UPDATE, owner.api_version, "")
         entry = found.pop(owner)
         joined = found.pop(bucket if bucket in found else first)
-        found[bucket] = Entry(owner.api_version, sets.union(joined.fields, entry.fields), entry.seconds)
+        found[bucket] = Entry(owner.api_version, field_sets.union(joined.fields, entry.fields), entry.seconds)
         excess -= 1
     return found

@@ -2,11 +2,11 @@
 
 from typing import Any, Final
 
-from orchestra.base import long_json
-from orchestra.objects.ownership import sets
+from orchestra.base import large_json
+from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner
+from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.objects.ownership.scopes import Form, layout_in, ownable
-from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.values import changes, fields_of, mistakes
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
@@ -31,7 +31,7 @@ def _without_annotation(value: dict[str, Any]) -> dict[str, Any]:
 def _last(form: Form, live: dict[str, Any]) -> dict[str, Any] | None:
     """What a client applied last; None if the annotation is missing or does not describe this form."""
     try:
-        last = long_json.loads(_annotations(live).get(LAST_APPLIED, ""))
+        last = large_json.loads(_annotations(live).get(LAST_APPLIED, ""))
     except (ValueError, RecursionError):
         return None
     if not isinstance(last, dict) or last.pop("apiVersion", None) != form.api_version:
@@ -46,7 +46,7 @@ def unchanged_fields(form: Form, live: dict[str, Any]) -> FieldSet:
     layout = layout_in(form)
     if last is None:
         return {}
-    return sets.difference(fields_of(layout, last), sets.union(*changes(layout, last, live)))
+    return field_sets.difference(fields_of(layout, last), field_sets.union(*changes(layout, last, live)))
 
 
 def renew(form: Form, obj: Any, config: dict[str, Any]) -> None:
@@ -55,7 +55,7 @@ def renew(form: Form, obj: Any, config: dict[str, Any]) -> None:
     if not annotations.get(LAST_APPLIED):
         return
     manifest = {**_without_annotation(config), "apiVersion": form.api_version, "kind": form.kind}
-    annotations[LAST_APPLIED] = sets.compact(manifest) + "\n"
+    annotations[LAST_APPLIED] = field_sets.compact(manifest) + "\n"
     if sum(len(name) + len(text.encode()) for name, text in annotations.items()) > _ANNOTATIONS_BYTES_MAX:
         del annotations[LAST_APPLIED]
 
@@ -74,8 +74,10 @@ def taken_over(
     stated = ownable(fields_of(layout_in(form), _without_annotation(last)))
     found = dict(entries)
     for other, entry in entries.items():
-        if other[1:] == (UPDATE, form.api_version, "") and sets.intersection(_ANNOTATION, entry.fields):
+        if other[1:] == (UPDATE, form.api_version, "") and field_sets.intersection(_ANNOTATION, entry.fields):
             del found[other]
             ours = found.get(owner, Entry(form.api_version, {}))
-            found[owner] = ours.owning(sets.union(ours.fields, sets.intersection(stated, entry.fields)))
+            found[owner] = ours.owning(
+                field_sets.union(ours.fields, field_sets.intersection(stated, entry.fields))
+            )
     return _without_annotation(value), found

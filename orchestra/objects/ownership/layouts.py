@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from orchestra.base.memo import RecursiveMemo
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import Field, Schema, Shape, schema_of
-from orchestra.objects.ownership.sets import compact
+from orchestra.objects.ownership.field_sets import compact
 
 
 @dataclass(slots=True, eq=False)

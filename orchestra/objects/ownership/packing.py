@@ -21,8 +21,8 @@ from google.protobuf.message import DecodeError
 from orchestra.base.memo import Memo
 from orchestra.base.varint import varint
 from orchestra.objects.copying import copy_of
+from orchestra.objects.ownership.compression_dictionary import WORDS
 from orchestra.objects.ownership.entries import Entries, Entry, Owner, from_messages, in_order, to_message
-from orchestra.objects.ownership.vocabulary import WORDS
 from orchestra.pb import meta
 
 # No text in UTF-8 and no varint ends with this byte.

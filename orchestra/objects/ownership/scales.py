@@ -2,13 +2,13 @@
 
 from typing import Any, Final
 
-from orchestra.objects.ownership import sets
+from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import Entries, Entry, Owner
+from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.objects.ownership.scopes import CustomForm, Scope
-from orchestra.objects.ownership.sets import FieldSet
 from orchestra.pb import autoscaling
 
-_REPLICAS: Final = sets.named("spec.replicas")
+_REPLICAS: Final = field_sets.named("spec.replicas")
 
 
 class _ScaleForm:
@@ -45,7 +45,7 @@ def _replicas(scope: Scope, api_version: str) -> FieldSet:
         return _REPLICAS
     form = scope.form_of(api_version)
     return (
-        sets.named(".".join(form.replicas_path))
+        field_sets.named(".".join(form.replicas_path))
         if isinstance(form, CustomForm) and form.replicas_path
         else {}
     )
@@ -60,7 +60,7 @@ def to_scale(scope: Scope, entries: Entries) -> Entries:
     return {
         _in(SCALE.api_version, owner): Entry(SCALE.api_version, _REPLICAS, entry.seconds)
         for owner, entry in entries.items()
-        if sets.intersection(_replicas(scope, entry.api_version), entry.fields)
+        if field_sets.intersection(_replicas(scope, entry.api_version), entry.fields)
     }
 
 
@@ -72,11 +72,11 @@ def from_scale(scope: Scope, entries: Entries, of_scale: Entries) -> Entries:
     found = {
         owner: entry
         if _in(SCALE.api_version, owner) in owners
-        else entry.owning(sets.difference(entry.fields, _replicas(scope, entry.api_version)))
+        else entry.owning(field_sets.difference(entry.fields, _replicas(scope, entry.api_version)))
         for owner, entry in entries.items()
     }
     for owner in (_in(version, owner) for owner in owners if owner not in had):
         # As in Kubernetes, such an entry has no time.
         entry = found.get(owner, Entry(version, {}))
-        found[owner] = entry.owning(sets.union(entry.fields, _replicas(scope, entry.api_version)))
+        found[owner] = entry.owning(field_sets.union(entry.fields, _replicas(scope, entry.api_version)))
     return {owner: entry for owner, entry in found.items() if entry.fields}

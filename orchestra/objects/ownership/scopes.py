@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
-from orchestra.objects.ownership import sets
+from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import Entries
+from orchestra.objects.ownership.field_sets import FieldSet, named
 from orchestra.objects.ownership.layouts import Layout, layout_of
-from orchestra.objects.ownership.sets import FieldSet, named
 from orchestra.objects.ownership.values import Changes, as_declared
 
 
@@ -111,14 +111,14 @@ class Scope(NamedTuple):
     def kept(self, fields: FieldSet) -> FieldSet:
         """The fields that this write does not ignore."""
         if not self.writes_metadata:
-            fields = sets.outside(fields, _METADATA)
+            fields = field_sets.outside(fields, _METADATA)
         if self.subresource in _ONLY:
             # kube-apiserver records every field that such a request changes, although it stores only these.
-            return fields if self.writes_metadata else sets.inside(fields, _ONLY[self.subresource])
+            return fields if self.writes_metadata else field_sets.inside(fields, _ONLY[self.subresource])
         usual = _SPEC if self.subresource == "status" else _STATUS
         if isinstance(self.form, CustomForm):
-            return sets.outside(fields, usual) if self.form.has_status else fields
-        return sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), usual))
+            return field_sets.outside(fields, usual) if self.form.has_status else fields
+        return field_sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), usual))
 
     def current(self, entries: Entries) -> Entries:
         """The entries under today's schemas, which for a custom kind may have changed since."""
@@ -146,4 +146,4 @@ class Scope(NamedTuple):
 
 def ownable(fields: FieldSet) -> FieldSet:
     """The fields without those that nobody owns."""
-    return sets.difference(fields, _UNOWNED)
+    return field_sets.difference(fields, _UNOWNED)

@@ -5,7 +5,7 @@ from typing import Any
 from orchestra.objects.codec import Field, Schema, schema_of
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.encode import served_converter, served_zero
-from orchestra.objects.ownership import sets
+from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner, capped, released
 from orchestra.objects.ownership.scopes import Form, Scope, layout_in, ownable
 from orchestra.objects.ownership.values import Changes, changes
@@ -26,7 +26,7 @@ def updated(scope: Scope, entries: Entries, old: Any | None, new: Any) -> Entrie
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
         before = entries.get(owner, Entry(version, {}))
-        fields = sets.union(found[owner].fields, written) if owner in found else written
+        fields = field_sets.union(found[owner].fields, written) if owner in found else written
         found[owner] = before.owning(fields)._replace(seconds=scope.seconds)
     return capped(found)
 

@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
+from orchestra.objects.ownership.field_sets import SELF, FieldSet, compact, is_member, shown, with_self
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.sets import SELF, FieldSet, compact, is_member, shown, with_self
 
 # Stands for a member that an object does not have, which differs from one that is null.
 _ABSENT: Final = object()

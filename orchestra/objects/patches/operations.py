@@ -13,7 +13,7 @@ import re
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest, Invalid, TooLarge
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_size, same
 
 OPERATIONS_MAX: Final = 10_000

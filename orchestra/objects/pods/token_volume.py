@@ -7,8 +7,8 @@ Source: Kubernetes, "Managing Service Accounts".
 
 from typing import Any, Final
 
-from orchestra.base import pod_account
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base import service_account_files
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
 PREFIX: Final = "kube-api-access-"
@@ -22,12 +22,12 @@ def _source() -> core.VolumeSource:
     made.projected.defaultMode = 0o644
     sources = made.projected.sources
     token = sources.add().serviceAccountToken
-    token.path = pod_account.TOKEN
+    token.path = service_account_files.TOKEN
     token.expirationSeconds = 3607
     authorities = sources.add().configMap
     authorities.localObjectReference.name = ROOT_CA
-    authorities.items.add(key=pod_account.AUTHORITIES, path=pod_account.AUTHORITIES)
-    namespace = sources.add().downwardAPI.items.add(path=pod_account.NAMESPACE).fieldRef
+    authorities.items.add(key=service_account_files.AUTHORITIES, path=service_account_files.AUTHORITIES)
+    namespace = sources.add().downwardAPI.items.add(path=service_account_files.NAMESPACE).fieldRef
     namespace.apiVersion = "v1"
     namespace.fieldPath = "metadata.namespace"
     return made
@@ -60,8 +60,8 @@ def mount(spec: core.PodSpec, name: str) -> None:
     if present is not None:
         name = present.name
     for container in (*spec.initContainers[:], *spec.containers[:]):
-        if all(each.mountPath != pod_account.MOUNT_PATH for each in container.volumeMounts[:]):
-            container.volumeMounts.add(name=name, readOnly=True, mountPath=pod_account.MOUNT_PATH)
+        if all(each.mountPath != service_account_files.MOUNT_PATH for each in container.volumeMounts[:]):
+            container.volumeMounts.add(name=name, readOnly=True, mountPath=service_account_files.MOUNT_PATH)
             is_used = True
     if is_used and present is None:
         spec.volumes.add(name=name).volumeSource.CopyFrom(SOURCE)
@@ -90,7 +90,7 @@ def left_to_agent(spec: core.PodSpec) -> str:
     for container in _containers(spec):
         for each in container.volumeMounts[:]:
             if each.name == name and (
-                each.mountPath != pod_account.MOUNT_PATH or each.subPath or each.subPathExpr
+                each.mountPath != service_account_files.MOUNT_PATH or each.subPath or each.subPathExpr
             ):
                 return ""
     return name

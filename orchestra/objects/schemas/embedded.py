@@ -5,13 +5,13 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.codec import FieldProblem, decode, to_json
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.field_checks import each, kind_name
 from orchestra.objects.validation.metadata import (
     validate_annotations,
     validate_labels,
     validate_owner_references,
 )
-from orchestra.objects.validation.rules import each, kind_name
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta
 
 OWN_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))

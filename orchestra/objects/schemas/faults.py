@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, TYPE_INVALID
 from orchestra.objects.schemas.paths import Link, text_of
-from orchestra.objects.validation.findings import shown
+from orchestra.objects.validation.violations import shown
 
 DUPLICATE: Final = "FieldValueDuplicate"
 FORBIDDEN: Final = "FieldValueForbidden"

@@ -6,9 +6,9 @@ from typing import Any, Final, NamedTuple
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import Path
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.nodes import Node, Rule
+from orchestra.objects.schemas.work_limit import Effort
 
 _STEPS_PER_EXPRESSION: Final = 100
 _STEPS_PER_CHARACTER: Final = 5

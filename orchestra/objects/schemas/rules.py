@@ -5,11 +5,11 @@ from typing import Any, Final, TypeAlias
 from orchestra.objects import cel
 from orchestra.objects.codec.problems import INVALID, REQUIRED, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, old_field, old_items
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, FORBIDDEN, Fault
 from orchestra.objects.schemas.nodes import Node, Rule
 from orchestra.objects.schemas.paths import Link
 from orchestra.objects.schemas.programs import Compiled, compiled_rules
+from orchestra.objects.schemas.work_limit import Effort
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"

@@ -5,13 +5,13 @@ from typing import Any, Final
 
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import INVALID, TYPE_INVALID
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.faults import PATH, TOO_LONG, Fault
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import Limits
 from orchestra.objects.schemas.paths import Link
 from orchestra.objects.schemas.values import EXACT_MAX
-from orchestra.objects.validation.findings import shown
+from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.validation.violations import shown
 
 _PATTERNS_HELD_MAX: Final = 32
 # A search usually takes one instruction for each character, and at worst all of them.

@@ -6,12 +6,12 @@ from orchestra.base.errors import TooLarge, Violation
 from orchestra.objects.codec import FieldProblem
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, old_field
 from orchestra.objects.schemas.defaulting import ADDED_MAX, Defaulter, TooManyDefaults
-from orchestra.objects.schemas.effort import STEPS_MAX, Effort, TooManySteps
 from orchestra.objects.schemas.faults import BLOCKING, FAULTS_MAX, FORBIDDEN, violations_of
 from orchestra.objects.schemas.nodes import Node, Props, compile_node
 from orchestra.objects.schemas.pruning import Pruner
 from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
+from orchestra.objects.schemas.work_limit import STEPS_MAX, Effort, TooManySteps
 
 _TOO_MANY_STEPS = Violation(
     "",

@@ -5,7 +5,6 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, key_of, old_field, old_items
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.embedded import embedded_violations
 from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, PATH, TOO_MANY, Fault
 from orchestra.objects.schemas.formats import format_check
@@ -13,6 +12,7 @@ from orchestra.objects.schemas.nodes import NO_LIMITS, Limits, Node
 from orchestra.objects.schemas.paths import Link, text_of
 from orchestra.objects.schemas.scalars import Matcher, number_faults, should, string_faults, wrong_type
 from orchestra.objects.schemas.values import EXACT_MAX, INTEGER_MAX, INTEGER_MIN, identity, number, weight
+from orchestra.objects.schemas.work_limit import Effort
 
 _CHARACTERS_PER_STEP: Final = 32
 

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 
 INTEGER_MIN: Final = -(2**63)
 INTEGER_MAX: Final = 2**63 - 1
@@ -10,7 +10,7 @@ INTEGER_MAX: Final = 2**63 - 1
 EXACT_MAX: Final = 2**53 - 1
 _FLOAT_MAX: Final = 1.7976931348623157e308
 
-_dumps: Final = long_json.encoder(sort_keys=True, check_circular=False)
+_dumps: Final = large_json.encoder(sort_keys=True, check_circular=False)
 
 
 def number(value: float) -> float:

@@ -6,8 +6,8 @@ from orchestra.objects.docs.extensions import API_SERVICE_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each
+from orchestra.objects.validation.field_checks import choice, each
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.validation.webhooks import set_client_defaults, validate_service
 from orchestra.pb import apiregistration
 

@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 

@@ -1,8 +1,8 @@
 """ClusterRole: rights that can be granted in any namespace, or in the whole cluster."""
 
 from orchestra.objects.strategies import role
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import rbac
 
 DOCS = {

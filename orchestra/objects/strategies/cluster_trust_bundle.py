@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.pods.trust_bundles import BUNDLE_BYTES_MAX
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb.certificates import ClusterTrustBundle
 
 DOCS = {

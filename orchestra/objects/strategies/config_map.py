@@ -6,8 +6,8 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.config import BYTES_MAX, check_frozen, check_keys
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.config_data import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 DOCS = {

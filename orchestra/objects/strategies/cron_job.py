@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec, job_warnings
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
@@ -63,7 +63,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             set_pod_spec_defaults(self.pod_template(obj).spec)
 
     def validate(self, found: Findings, obj: batch.CronJob) -> None:
-        from orchestra.objects.validation.jobs import validate_job_spec
+        from orchestra.objects.validation.workload.jobs import validate_job_spec
 
         spec = obj.spec
         template = obj.spec.jobTemplate
@@ -83,7 +83,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
 
     def warnings(self, obj: batch.CronJob) -> Iterable[Violation]:
         from orchestra.objects.validation.metadata import validate_annotations, validate_labels
-        from orchestra.objects.validation.warnings import template_warnings
+        from orchestra.objects.validation.pod.warnings import template_warnings
 
         found = Findings()
         template = obj.spec.jobTemplate

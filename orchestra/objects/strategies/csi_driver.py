@@ -6,8 +6,8 @@ from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each
+from orchestra.objects.validation.field_checks import choice, each
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import storage
 
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")

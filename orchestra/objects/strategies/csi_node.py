@@ -4,8 +4,8 @@ from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import each, present
+from orchestra.objects.validation.field_checks import each, present
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import storage
 
 _NODE_ID_LENGTH_MAX = 256
@@ -36,7 +36,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
                 found.unique(path, key, keys)
 
     def validate_update(self, found: Findings, new: storage.CSINode, old: storage.CSINode) -> None:
-        from orchestra.objects.codec.zeros import same
+        from orchestra.objects.codec.zero_values import same
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:

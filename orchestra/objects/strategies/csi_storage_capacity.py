@@ -7,8 +7,8 @@ from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import storage
 
 

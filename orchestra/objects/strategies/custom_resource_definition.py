@@ -12,8 +12,8 @@ from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
-from orchestra.objects.validation.findings import Findings, shown
-from orchestra.objects.validation.rules import each, kind_name, present
+from orchestra.objects.validation.field_checks import each, kind_name, present
+from orchestra.objects.validation.violations import Findings, shown
 from orchestra.objects.validation.webhooks import (
     set_client_defaults,
     validate_client,

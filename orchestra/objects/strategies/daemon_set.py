@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import apps
 
 DOCS = {
@@ -92,7 +92,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             new.metadata.annotations[_TEMPLATE_GENERATION] = str(_template_generation(old) + is_changed)
 
     def validate(self, found: Findings, obj: apps.DaemonSet) -> None:
-        from orchestra.objects.validation.workloads import validate_template_and_selector
+        from orchestra.objects.validation.workload.replicated import validate_template_and_selector
 
         spec = obj.spec
         strategy = obj.spec.updateStrategy
@@ -109,7 +109,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             found.immutable("spec.selector", new.spec.selector)
 
     def validate_status_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
-        from orchestra.objects.validation.workloads import validate_collisions
+        from orchestra.objects.validation.workload.replicated import validate_collisions
 
         validate_collisions(found, new.status, old.status)
         for field, value in new.status.ListFields():
@@ -192,7 +192,7 @@ def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
 
 def _validate_rolling(found: Findings, obj: apps.DaemonSet) -> None:
     from orchestra.objects.pods.fencing import AT_MOST_ONE
-    from orchestra.objects.validation.workloads import validate_share
+    from orchestra.objects.validation.workload.replicated import validate_share
 
     rolling = obj.spec.updateStrategy.rollingUpdate
     shares = []

@@ -9,8 +9,8 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.workloads.sleeping import sleep_text
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps
 
 DOCS = {
@@ -92,7 +92,10 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         return {**new.metadata.annotations, REVISION: ""} != {**old.metadata.annotations, REVISION: ""}
 
     def validate(self, found: Findings, obj: apps.Deployment) -> None:
-        from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
+        from orchestra.objects.validation.workload.replicated import (
+            validate_replicas,
+            validate_template_and_selector,
+        )
 
         spec = obj.spec
         validate_template_and_selector(found, spec)
@@ -114,7 +117,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             found.immutable("spec.selector", new.spec.selector)
 
     def validate_status_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
-        from orchestra.objects.validation.workloads import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_counts
 
         validate_counts(found, new.status, old.status)
 
@@ -162,7 +165,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
 
 
 def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> None:
-    from orchestra.objects.validation.workloads import validate_share
+    from orchestra.objects.validation.workload.replicated import validate_share
 
     path = "spec.strategy"
     if not found.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):

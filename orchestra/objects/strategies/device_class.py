@@ -2,7 +2,7 @@
 
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import resource
 
 DOCS = {

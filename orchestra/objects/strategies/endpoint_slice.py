@@ -16,8 +16,8 @@ from orchestra.objects.validation.addresses import (
     ipv6_problem,
     is_usual_endpoint,
 )
-from orchestra.objects.validation.findings import Check, Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.objects.validation.violations import Check, Findings
 from orchestra.pb import discovery
 
 DOCS = {

@@ -17,8 +17,8 @@ from orchestra.objects.validation.addresses import (
     ip_warnings,
     is_usual_endpoint,
 )
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 DOCS = {

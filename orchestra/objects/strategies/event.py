@@ -7,7 +7,7 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 DOCS = {

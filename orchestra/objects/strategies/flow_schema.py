@@ -8,8 +8,14 @@ from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import MANDATORY, SCHEMAS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each, present, validate_condition_types, wildcard_alone
+from orchestra.objects.validation.field_checks import (
+    choice,
+    each,
+    present,
+    validate_condition_types,
+    wildcard_alone,
+)
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import flowcontrol
 
 _PRECEDENCE_MAX = 10_000
@@ -28,7 +34,7 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         obj.spec.matchingPrecedence = obj.spec.matchingPrecedence or 1000
 
     def validate(self, found: Findings, obj: flowcontrol.FlowSchema) -> None:
-        from orchestra.objects.codec.zeros import same
+        from orchestra.objects.codec.zero_values import same
 
         spec = obj.spec
         path = "spec.matchingPrecedence"

@@ -7,7 +7,7 @@ from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.autoscalers import AUTOSCALER_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import autoscaling_v2 as v2
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
             _default_rules(spec.behavior.scaleDown, Percent=100)
 
     def validate(self, found: Findings, obj: v2.HorizontalPodAutoscaler) -> None:
-        from orchestra.objects.validation.autoscalers import validate_autoscaler
+        from orchestra.objects.validation.workload.autoscalers import validate_autoscaler
 
         validate_autoscaler(found, obj.spec)
 

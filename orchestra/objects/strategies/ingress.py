@@ -14,9 +14,9 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.service import endpoints_text
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import ip_problem, ip_warnings
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.field_checks import choice, each, present
 from orchestra.objects.validation.ports import validate_port_number
-from orchestra.objects.validation.rules import choice, each, present
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import networking
 
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")

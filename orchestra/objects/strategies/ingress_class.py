@@ -9,8 +9,8 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.ingress import validate_object_reference
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, domain_path
+from orchestra.objects.validation.field_checks import choice, domain_path
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import networking
 
 _CONTROLLER_LENGTH_MAX = 250

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import ip_problem
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import networking
 
 DOCS = {

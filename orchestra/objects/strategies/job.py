@@ -12,7 +12,7 @@ from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import WorkloadStrategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
@@ -81,7 +81,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             found.not_blank("spec", obj.spec, field)
 
     def validate(self, found: Findings, obj: batch.Job) -> None:
-        from orchestra.objects.validation.jobs import validate_job_selector, validate_job_spec
+        from orchestra.objects.validation.workload.jobs import validate_job_selector, validate_job_spec
 
         name = obj.metadata.name
         if len(name) > names.LABEL_LENGTH_MAX:
@@ -93,12 +93,12 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         validate_job_selector(found, obj)
 
     def validate_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
-        from orchestra.objects.validation.jobs import validate_job_update
+        from orchestra.objects.validation.workload.jobs import validate_job_update
 
         validate_job_update(found, new, old)
 
     def validate_status_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
-        from orchestra.objects.validation.job_status import validate_job_status
+        from orchestra.objects.validation.workload.job_status import validate_job_status
 
         validate_job_status(found, new, old)
 

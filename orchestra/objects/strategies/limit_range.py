@@ -10,7 +10,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO, ZERO
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 DOCS = {
@@ -88,7 +88,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
 
 
 def _fields(found: Findings, path: str, item: core.LimitRangeItem) -> None:
-    from orchestra.objects.validation.resources import validate_resource_name
+    from orchestra.objects.validation.pod.resources import validate_resource_name
 
     for field in _TITLES:
         amounts = getattr(item, field)
@@ -103,7 +103,7 @@ def _fields(found: Findings, path: str, item: core.LimitRangeItem) -> None:
 
 
 def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
-    from orchestra.objects.validation.resources import may_overcommit
+    from orchestra.objects.validation.pod.resources import may_overcommit
 
     fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
     for name in sorted(set().union(*fields.values())):

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import UntypedObject
-from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
+from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_finalizers
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 # Stays in spec.finalizers until the namespace controller has deleted the content.

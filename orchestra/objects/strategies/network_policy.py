@@ -14,14 +14,14 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
-from orchestra.objects.validation.rules import (
+from orchestra.objects.validation.field_checks import (
     choice,
     each,
     present,
 )
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta, networking
 
 # Each rule and each peer with a selector makes rules in a node's kernel.

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, family_of
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, meta
 
 DOCS = {

@@ -12,7 +12,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.volumes import class_of, node_of
 from orchestra.pb import storage
 
@@ -87,7 +87,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         found.not_blank("spec", obj.spec, "volumeMode")
 
     def validate(self, found: Findings, obj: storage.PersistentVolume) -> None:
-        from orchestra.objects.validation.affinity import validate_node_selector
+        from orchestra.objects.validation.pod.affinity import validate_node_selector
         from orchestra.objects.validation.storage import (
             VOLUME_MODES,
             validate_access_modes,

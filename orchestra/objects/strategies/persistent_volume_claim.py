@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Related, Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
 from orchestra.pb import core, storage
 
@@ -114,8 +114,8 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 found.lenient.quantity(f"status.{field}[{name}]", quantity.string)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
+        from orchestra.objects.validation.pod.warnings import fractional_bytes
         from orchestra.objects.validation.storage import class_annotation_warnings
-        from orchestra.objects.validation.warnings import fractional_bytes
 
         yield from class_annotation_warnings(obj.metadata)
         yield from fractional_bytes(obj.spec.resources, "spec.resources")

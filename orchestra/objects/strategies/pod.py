@@ -15,7 +15,7 @@ from orchestra.pb import core, meta
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.printers.description import Description
-    from orchestra.objects.validation.findings import Findings
+    from orchestra.objects.validation.violations import Findings
 
 DOCS = {
     "Pod": {
@@ -48,7 +48,7 @@ class Resize(Subresource[core.Pod]):
                     container.resources.CopyFrom(wanted.resources)
 
     def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
-        from orchestra.objects.validation.pod_resize import validate_pod_resize
+        from orchestra.objects.validation.pod.resize import validate_pod_resize
 
         validate_pod_resize(found, new, old)
 
@@ -61,7 +61,7 @@ class EphemeralContainers(Subresource[core.Pod]):
         target.spec.ephemeralContainers.extend(source.spec.ephemeralContainers)
 
     def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
-        from orchestra.objects.validation.ephemeral import validate_ephemeral_update
+        from orchestra.objects.validation.pod.ephemeral_containers import validate_ephemeral_update
 
         validate_ephemeral_update(found, new, old)
 
@@ -154,7 +154,7 @@ class PodStrategy(Strategy[core.Pod]):
                 found.forbidden(f"spec.containers[{index}].resizePolicy", why)
 
     def validate(self, found: "Findings", obj: core.Pod) -> None:
-        from orchestra.objects.validation.pods import validate_pod
+        from orchestra.objects.validation.pod.spec import validate_pod
 
         validate_pod(found, obj)
 
@@ -167,17 +167,17 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def validate_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
-        from orchestra.objects.validation.pod_updates import validate_pod_update
+        from orchestra.objects.validation.pod.updates import validate_pod_update
 
         validate_pod_update(found, new, old)
 
     def validate_status_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
-        from orchestra.objects.validation.pod_status import validate_pod_status_update
+        from orchestra.objects.validation.pod.status import validate_pod_status_update
 
         validate_pod_status_update(found, new, old)
 
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
-        from orchestra.objects.validation.warnings import template_warnings
+        from orchestra.objects.validation.pod.warnings import template_warnings
 
         return template_warnings(obj, "")
 

@@ -8,8 +8,8 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_conditions, validate_label_selector
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta, policy
 
 DOCS = {

@@ -1,10 +1,10 @@
 """PriorityClass: which pods are scheduled first, and evicted last."""
 
 from orchestra.objects.defaults import default_text
-from orchestra.objects.pods import priorities
+from orchestra.objects.pods.admission import priorities
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import scheduling
 
 DOCS = {

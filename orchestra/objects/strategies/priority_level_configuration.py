@@ -8,8 +8,8 @@ from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, present, validate_condition_types
+from orchestra.objects.validation.field_checks import choice, present, validate_condition_types
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import flowcontrol
 
 Level = flowcontrol.PriorityLevelConfiguration
@@ -39,7 +39,7 @@ class PriorityLevelStrategy(Strategy[Level]):
                 setattr(response.queuing, field, getattr(response.queuing, field) or value)
 
     def validate(self, found: Findings, obj: Level) -> None:
-        from orchestra.objects.codec.zeros import same
+        from orchestra.objects.codec.zero_values import same
 
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):

@@ -9,8 +9,8 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.workloads.sleeping import sleep_text
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, core
 
 DOCS = {
@@ -48,7 +48,7 @@ class ReplicasStrategy(WorkloadStrategy[T]):
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
     def validate_status_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
-        from orchestra.objects.validation.workloads import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_counts
 
         validate_counts(found, new.status, old.status)
 
@@ -98,7 +98,10 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
             set_pod_spec_defaults(obj.spec.template.spec)
 
     def validate(self, found: Findings, obj: apps.ReplicaSet) -> None:
-        from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
+        from orchestra.objects.validation.workload.replicated import (
+            validate_replicas,
+            validate_template_and_selector,
+        )
 
         validate_template_and_selector(found, obj.spec)
         validate_replicas(found, obj.spec)

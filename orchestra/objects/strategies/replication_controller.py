@@ -4,7 +4,7 @@ from orchestra.objects.defaults import default_number, set_pod_spec_defaults
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.replica_set import ReplicasStrategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 DOCS = {
@@ -42,7 +42,11 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
 
     def validate(self, found: Findings, obj: core.ReplicationController) -> None:
         from orchestra.objects.validation.metadata import validate_labels
-        from orchestra.objects.validation.workloads import MISMATCH, validate_replicas, validate_template
+        from orchestra.objects.validation.workload.replicated import (
+            MISMATCH,
+            validate_replicas,
+            validate_template,
+        )
 
         spec = obj.spec
         validate_labels(found, spec.selector, "spec.selector")

@@ -3,7 +3,7 @@
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import resource
 
 DOCS = {

@@ -3,7 +3,7 @@
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import resource
 
 DOCS = {
@@ -32,8 +32,8 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
     docs = DOCS
 
     def validate(self, found: Findings, obj: resource.ResourceSlice) -> None:
-        from orchestra.objects.validation.affinity import validate_node_selector
         from orchestra.objects.validation.devices import validate_device, validate_driver, validate_taint
+        from orchestra.objects.validation.pod.affinity import validate_node_selector
 
         spec = obj.spec
         validate_driver(found, "spec.driver", spec.driver)

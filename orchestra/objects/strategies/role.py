@@ -6,7 +6,7 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import rbac
 
 RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")

@@ -8,7 +8,7 @@ from orchestra.objects.kinds import ROLE, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import rbac
 
 _SUBJECTS = ("User", "Group", "ServiceAccount")

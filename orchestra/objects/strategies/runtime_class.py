@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.pods.runtime_classes import handler_warning
+from orchestra.objects.pods.admission.runtime_classes import handler_warning
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import node
 
 DOCS = {
@@ -40,8 +40,8 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
 
     def validate(self, found: Findings, obj: node.RuntimeClass) -> None:
         from orchestra.objects.validation.metadata import validate_labels
-        from orchestra.objects.validation.pods import validate_tolerations
-        from orchestra.objects.validation.resources import validate_resource_list
+        from orchestra.objects.validation.pod.resources import validate_resource_list
+        from orchestra.objects.validation.pod.spec import validate_tolerations
 
         found.check("handler", obj.handler, names.dns_label)
         validate_resource_list(found, obj.overhead.podFixed, "overhead.podFixed")

@@ -2,15 +2,15 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import Violation
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.config import BYTES_MAX, check_frozen, check_keys
-from orchestra.objects.validation.findings import Findings, WholeSentence
+from orchestra.objects.validation.config_data import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.violations import Findings, WholeSentence
 from orchestra.pb import core
 
 DOCS = {
@@ -67,7 +67,7 @@ class SecretStrategy(Strategy[core.Secret]):
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
         if obj.type != _TLS:
             return
-        from orchestra.objects.validation.key_pairs import key_pair_problem
+        from orchestra.objects.validation.tls_key_pairs import key_pair_problem
 
         # The command line asks before stringData is moved.
         chain, key = (
@@ -113,7 +113,7 @@ def _keys_of_type(found: Findings, secret: core.Secret) -> None:
 
 def _is_json(value: bytes) -> bool:
     try:
-        return isinstance(long_json.loads(value), dict | None)
+        return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False
 

@@ -14,7 +14,6 @@ from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.endpoint_slice import first_few
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import ip_warnings
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.service_addresses import (
     keep_addresses,
     normalize_addresses,
@@ -28,7 +27,8 @@ from orchestra.objects.validation.services import (
     validate_service,
     validate_service_status,
 )
-from orchestra.objects.workloads.sleeping import is_waiting
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.scale_to_zero import is_waiting
 from orchestra.pb import core, discovery
 
 DOCS = {

@@ -6,7 +6,7 @@ from orchestra.objects.network import ranges
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import networking
 
 DOCS = {

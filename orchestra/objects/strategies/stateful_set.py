@@ -12,8 +12,8 @@ from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.strategies.replica_set import describe_pods
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.workloads.sleeping import sleep_text
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, storage
 
 DOCS = {
@@ -114,7 +114,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             found.not_blank(f"spec.volumeClaimTemplates[{index}].spec", claim.spec, "volumeMode")
 
     def validate(self, found: Findings, obj: apps.StatefulSet) -> None:
-        from orchestra.objects.validation.stateful_sets import validate_stateful_set
+        from orchestra.objects.validation.workload.stateful_sets import validate_stateful_set
 
         validate_stateful_set(found, obj)
 
@@ -135,7 +135,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             )
 
     def validate_status_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
-        from orchestra.objects.validation.workloads import validate_counts
+        from orchestra.objects.validation.workload.replicated import validate_counts
 
         validate_counts(found, new.status, old.status)
 
@@ -153,7 +153,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         yield from self._claim_and_history_warnings(new, "Spec.resources")
 
     def _claim_and_history_warnings(self, obj: apps.StatefulSet, resources_path: str) -> Iterator[Violation]:
-        from orchestra.objects.validation.warnings import fractional_bytes
+        from orchestra.objects.validation.pod.warnings import fractional_bytes
 
         for index, claim in enumerate(obj.spec.volumeClaimTemplates):
             path = f"spec.volumeClaimTemplates[{index}].{resources_path}"

@@ -9,7 +9,7 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.volumes import (
     FOLDER_PARAMETER,
     PROVISIONER,

@@ -13,7 +13,7 @@ from orchestra.objects.printers.ages import age
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.printers.description import Description
-    from orchestra.objects.validation.findings import Findings
+    from orchestra.objects.validation.violations import Findings
     from orchestra.pb import core, meta
 
 T = TypeVar("T")
@@ -180,7 +180,7 @@ class WorkloadStrategy(Strategy[T]):
     """Kinds that create pods from spec.template and select them by spec.selector."""
 
     def warnings(self, obj: UntypedObject) -> "Iterable[Violation]":
-        from orchestra.objects.validation.warnings import template_warnings
+        from orchestra.objects.validation.pod.warnings import template_warnings
 
         return template_warnings(obj.spec.template, "spec.template")
 

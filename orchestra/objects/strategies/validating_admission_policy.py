@@ -7,13 +7,13 @@ from orchestra.objects.docs.admission import ADMISSION_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_conditions
-from orchestra.objects.validation.rules import (
+from orchestra.objects.validation.field_checks import (
     each,
     kind_name,
     present,
 )
+from orchestra.objects.validation.metadata import validate_conditions
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import admissionregistration as admission
 
 Policy = admission.ValidatingAdmissionPolicy

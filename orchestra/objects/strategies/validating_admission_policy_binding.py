@@ -6,13 +6,13 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.rules import (
+from orchestra.objects.validation.field_checks import (
     choice,
     each,
     present,
 )
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import admissionregistration as admission
 
 Binding = admission.ValidatingAdmissionPolicyBinding

@@ -6,8 +6,8 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import each
+from orchestra.objects.validation.field_checks import each
+from orchestra.objects.validation.violations import Findings
 
 
 class WebhooksStrategy(Strategy[UntypedObject]):

@@ -6,8 +6,8 @@ from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import present
+from orchestra.objects.validation.field_checks import present
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import storage
 
 _METADATA_BYTES_MAX = 256 * 1024

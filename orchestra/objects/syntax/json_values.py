@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, NoReturn
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.syntax.tree import DEPTH_MAX, PROBLEMS_MAX, VALUES_MAX, TreePath
 
@@ -49,7 +49,7 @@ def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[
     if len(data) > 2 * values_max and _count_separators(data) > values_max:
         raise too_many_values(subject, values_max)
     try:
-        value = long_json.loads(text, object_pairs_hook=mapping, parse_constant=_no_constant)
+        value = large_json.loads(text, object_pairs_hook=mapping, parse_constant=_no_constant)
     except RecursionError:
         raise _too_deep(subject) from None
     except ValueError as error:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import EVERYTHING, Selector, selector_from
-from orchestra.objects.traffic.ends import (
+from orchestra.objects.traffic.peers import (
     DNS_LABELS,
     DNS_NAMES,
     DNS_PORT,

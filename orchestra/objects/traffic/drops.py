@@ -3,8 +3,8 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from orchestra.base.patterns import lazy_pattern
-from orchestra.objects.traffic.ends import DNS_PORT, End, Role
+from orchestra.base.lazy_patterns import lazy_pattern
+from orchestra.objects.traffic.peers import DNS_PORT, End, Role
 
 # The events' reason. Their count is the number of packets.
 DROPPED: Final = "PolicyDropped"

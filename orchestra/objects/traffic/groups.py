@@ -10,8 +10,8 @@ from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.selectors import Selector
 from orchestra.objects.traffic.compiling import Definition, number_of
-from orchestra.objects.traffic.ends import End, holder
 from orchestra.objects.traffic.indexes import ALL_NAMESPACES, LabelIndex, SelectorIndex
+from orchestra.objects.traffic.peers import End, holder
 from orchestra.pb import policies_v1_pb2 as wire
 
 # Work that is done by iterating. It yields often, so that its caller can let other work run. No other change

@@ -14,7 +14,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.api_access import USUAL_API_PORTS, ApiServer
-from orchestra.objects.traffic.ends import (
+from orchestra.objects.traffic.peers import (
     DNS_NAMES,
     DNS_PORT,
     End,

@@ -5,7 +5,7 @@ from contextlib import suppress
 from ipaddress import IPv6Address, ip_address, ip_interface, ip_network
 
 from orchestra.base.errors import Violation
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 FAMILIES = ("IPv4", "IPv6")
 # Every pod and every endpoint has such an address, and the module ipaddress takes ten times as long for it.

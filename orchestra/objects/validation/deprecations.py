@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.pods.restrictions import APP_ARMOR
-from orchestra.objects.validation.pod_annotations import POD_SECCOMP, SECCOMP
+from orchestra.objects.validation.pod.known_annotations import POD_SECCOMP, SECCOMP
 from orchestra.pb import core, meta
 
 # The warning for each deprecated label of nodes.

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 
 from orchestra.objects import names
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import resource
 
 _REQUESTS_MAX = 32

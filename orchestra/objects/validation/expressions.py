@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestra.objects.expressions.compiling import Expression, TooMuch, compile_all
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 
 
 def report_problems(found: Findings, obj: Any) -> None:

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects import names
 from orchestra.objects.kinds import Kind
-from orchestra.objects.validation.findings import Check, Findings
+from orchestra.objects.validation.violations import Check, Findings
 from orchestra.pb import meta
 
 ANNOTATIONS_BYTES_MAX = 256 * 1024

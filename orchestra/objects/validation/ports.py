@@ -1,7 +1,7 @@
 """Rules of port numbers, and of references to ports by number or name."""
 
 from orchestra.objects import intstr, names
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta
 
 PROTOCOLS = ("TCP", "UDP", "SCTP")

@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.objects import names
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 HEADLESS: Final = "None"

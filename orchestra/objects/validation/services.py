@@ -11,10 +11,10 @@ from orchestra.objects.validation.addresses import (
     ip_problem,
     ip_warnings,
 )
-from orchestra.objects.validation.findings import Findings, WholeSentence
 from orchestra.objects.validation.metadata import validate_labels
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number, validate_port_reference
 from orchestra.objects.validation.service_addresses import HEADLESS, validate_addresses
+from orchestra.objects.validation.violations import Findings, WholeSentence
 from orchestra.pb import core
 
 NODE_PORT_TYPES = ("NodePort", "LoadBalancer")

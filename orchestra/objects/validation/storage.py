@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.volumes import CLASS_ANNOTATION
 from orchestra.pb import core, meta
 

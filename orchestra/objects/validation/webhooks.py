@@ -6,9 +6,9 @@ from urllib.parse import urlsplit
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_number
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.field_checks import choice, each, present, wildcard_alone
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.rules import choice, each, present, wildcard_alone
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import admissionregistration as admission
 
 FAILURE_POLICIES = ("Fail", "Ignore")

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.objects.codec import decode, to_json
 from orchestra.objects.docs.autoscalers import AUTOSCALER_V1_DOCS
 from orchestra.objects.kinds.resources import View
@@ -228,7 +228,7 @@ def _with_keys(value: Any, initial: Callable[[str], str]) -> Any:
 def _read(notes: Mapping[str, str], key: str, message: Any, reshape: Callable[[Any], Any]) -> Any:
     """The message in an annotation; an empty one if there is no such annotation, or it has another shape."""
     try:
-        decoded = decode(message, reshape(long_json.loads(notes.get(key, ""))), strict=False)
+        decoded = decode(message, reshape(large_json.loads(notes.get(key, ""))), strict=False)
     except (ValueError, TypeError, AttributeError, RecursionError):
         return message()
     return message() if decoded.problems else decoded.message

@@ -5,12 +5,12 @@ from typing import Any, Final
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.codec.zeros import same
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.docs.events import EVENT_DOCS
 from orchestra.objects.field_selectors import FieldRequirement, parse_field_selector
 from orchestra.objects.kinds.resources import View
 from orchestra.objects.times import is_unset
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, events
 
 # The view's fields that have another name in the store.

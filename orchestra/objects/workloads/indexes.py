@@ -4,7 +4,7 @@ import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 _RANGE = lazy_pattern(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import apps, core, storage
 
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from orchestra.objects.codec.zeros import same
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.defaults import set_pod_defaults
 from orchestra.pb import core
 

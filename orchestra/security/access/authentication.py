@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
-from orchestra.base.local_sockets import is_local
+from orchestra.base.system.local_sockets import is_local
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.keys import MasterKeys, authority_id

@@ -18,7 +18,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc.contract import Origin
-from orchestra.base.local_sockets import other_end
+from orchestra.base.system.local_sockets import other_end
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]

@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.objects import kinds
 from orchestra.objects.certificate_requests import applicant_of
-from orchestra.objects.codec.zeros import same
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.names import is_restricted_node_label

@@ -32,7 +32,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.ranges import joined, service_networks
-from orchestra.objects.pods.security_levels import LABEL_PREFIX, PRIVILEGED, level_of, violations
+from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
 from orchestra.security.access.audit import REQUEST

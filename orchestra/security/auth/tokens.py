@@ -13,7 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import UsageError
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 
 # 5 for the id, 20 for the secret.
 TOKEN_RANDOM_BYTES: Final = 25

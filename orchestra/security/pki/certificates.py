@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from orchestra.base.errors import BadRequest, UsageError
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.security.pki.keys import key_id, load_private, load_public, new_key, point_of
 
 # Rust's TLS library refuses a certificate with an earlier date.

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.objects.kinds import Kind, UntypedObject
-from orchestra.objects.outlines import outline_of
+from orchestra.objects.trimmed_objects import outline_of
 from orchestra.store.informer.single import Handler, Informer, Report, log_unreadable
 from orchestra.store.objects import ObjectStore
 from orchestra.store.parts import ALL_PARTS

@@ -9,7 +9,7 @@ from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, UntypedObject
-from orchestra.objects.outlines import cut_for_outline
+from orchestra.objects.trimmed_objects import cut_for_outline
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject, name_only, with_revision

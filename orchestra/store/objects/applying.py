@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, Literal
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.resources import Resource
@@ -15,9 +15,9 @@ from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, is_longer, json_size
-from orchestra.objects.validation.sleeping import SLEEPING_KINDS
-from orchestra.objects.workloads.sleep_updates import asks_for_none
-from orchestra.objects.workloads.sleeping import ASLEEP, STAYS_DOWN, waking_replicas
+from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
+from orchestra.objects.workloads.scale_to_zero_updates import asks_for_none
 from orchestra.store.objects import patching, scaling
 from orchestra.store.objects.admission.contract import weight_of
 from orchestra.store.objects.committing import modified

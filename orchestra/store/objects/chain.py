@@ -14,9 +14,9 @@ from orchestra.aio.slices import yield_if_due
 from orchestra.aio.turns import compute_in_thread
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooLarge, invalid, too_many_values
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.codec.wire import count_values
-from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.inline_validation import NeedsTime, quickly
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -225,7 +225,7 @@ def check_values(request: Write) -> None:
     if _grows_over(new, old, limit):
         raise too_many_values(subject, limit)
     # Imported here, because few clusters have a large object.
-    from orchestra.objects.validation.sizes import exceeded_size
+    from orchestra.objects.validation.size_limits import exceeded_size
 
     if (size := exceeded_size(new, old)) is not None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")

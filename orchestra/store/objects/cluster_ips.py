@@ -23,8 +23,8 @@ from orchestra.objects.network.ranges import (
 )
 from orchestra.objects.strategies.ip_address import parent_text
 from orchestra.objects.validation.addresses import family_of
-from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.service_addresses import HEADLESS, address_path
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, networking
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn

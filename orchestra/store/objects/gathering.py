@@ -7,7 +7,7 @@ import asyncio
 from typing import Final
 
 from orchestra.base.clock import Clock
-from orchestra.base.pace import Pace
+from orchestra.base.token_bucket import Pace
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.objects.codec import (
     FieldProblem,
@@ -18,7 +18,7 @@ from orchestra.objects.codec import (
 )
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.strict import check_same_name, wrong_kind
 from orchestra.objects.generic.templates import template_of
@@ -68,7 +68,7 @@ def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
     try:
         if b"\\u" in patch:
             # A lone surrogate has no UTF-8 form: it can neither be stored nor sent in an error.
-            long_json.encoder(ensure_ascii=False)(body).encode()
+            large_json.encoder(ensure_ascii=False)(body).encode()
     except UnicodeEncodeError as error:
         raise BadRequest("the patch is not JSON: it has half of a surrogate pair in a string") from error
     remarks = [f'duplicate field "{render_path(each)}"' for each in paths]
@@ -281,7 +281,7 @@ def _without_items(value: Any) -> Any:
 
 
 def _json(data: Any) -> str:
-    return long_json.encoder(sort_keys=True, ensure_ascii=False)(data) + "\n"
+    return large_json.encoder(sort_keys=True, ensure_ascii=False)(data) + "\n"
 
 
 def _without_long_texts(value: Any) -> Any:
@@ -314,7 +314,7 @@ def merged(
     """
     last_applied = current.metadata.annotations.get(LAST_APPLIED, "")
     try:
-        original = long_json.loads(last_applied) if last_applied else {}
+        original = large_json.loads(last_applied) if last_applied else {}
     except (ValueError, RecursionError):
         # The annotation was edited: without the last applied manifest no field is removed.
         original = {}

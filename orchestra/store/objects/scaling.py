@@ -8,7 +8,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.objects.workloads.sleeping import ASLEEP, STAYS_DOWN, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.pb import autoscaling
 
 # The replicas in the Scale of a custom object that has none. A write has to replace them.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict

@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 from typing import Protocol
 
-from orchestra.base import systems
+from orchestra.base.system import portability
 
 NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 
@@ -109,10 +109,12 @@ class SystemDisk:
         return sorted(os.listdir(path))
 
     def create(self, path: Path) -> File:
-        return _SystemFile(self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | systems.BINARY, 0o600))
+        return _SystemFile(
+            self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | portability.BINARY, 0o600)
+        )
 
     def append(self, path: Path, offset: int) -> File:
-        descriptor = os.open(path, os.O_WRONLY | systems.BINARY)
+        descriptor = os.open(path, os.O_WRONLY | portability.BINARY)
         os.lseek(descriptor, offset, os.SEEK_SET)
         return _SystemFile(self, descriptor)
 
@@ -131,12 +133,12 @@ class SystemDisk:
         os.unlink(path)
 
     def sync_directory(self, path: Path) -> None:
-        systems.sync_directory(path)
+        portability.sync_directory(path)
 
     def lock(self, path: Path) -> Lock | None:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
-            if not systems.try_lock(descriptor):
+            if not portability.try_lock(descriptor):
                 os.close(descriptor)
                 return None
         except OSError:
@@ -161,7 +163,7 @@ class _SystemFile:
             written += more
 
     def sync(self) -> None:
-        systems.sync_data(self._descriptor)
+        portability.sync_data(self._descriptor)
 
     def allocate(self, size: int) -> None:
         if hasattr(os, "posix_fallocate"):

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from orchestra.base.systems import try_lock
+from orchestra.base.system.portability import try_lock
 from orchestra.store.persistence.disk import File, Lock, SystemDisk
 
 

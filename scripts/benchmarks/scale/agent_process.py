@@ -18,7 +18,7 @@ import uvloop
 
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
-from orchestra.base.descriptors import raise_open_files_limit
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.link.registration import Registration
 from orchestra_agent.simulated import SimulatedAgent, address_of, run_agents
 

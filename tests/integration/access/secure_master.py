@@ -10,7 +10,7 @@ from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
-from orchestra.base.live import Live
+from orchestra.base.live_settings import Live
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.cli.main import run

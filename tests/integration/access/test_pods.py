@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
-from orchestra.base.pod_account import MOUNT_PATH
+from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import SECRET
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, TOKEN_TYPE

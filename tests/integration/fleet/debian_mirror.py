@@ -8,8 +8,8 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from orchestra.base.haproxy import find_haproxy
-from orchestra.base.systems import processor
+from orchestra.base.system.haproxy import find_haproxy
+from orchestra.base.system.portability import processor
 from orchestra.hosts.debian.archive import Archive
 from orchestra.hosts.debian.haproxy import ARCHITECTURES
 from tests.unit.hosts.debian.signing import clear_signed, key

@@ -9,9 +9,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from orchestra.base import haproxy as finding
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import processor
+from orchestra.base.system import haproxy as finding
+from orchestra.base.system.portability import processor
 from orchestra.hosts.debian.archive import Archive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles

@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.endpoints import Standpoint, endpoints, waking

@@ -12,7 +12,7 @@ import pytest_asyncio
 from orchestra.client.proxy import proxy_request
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, DEPLOYMENT, POD
-from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from tests.aggregated_server import NAME, ROOT
 from tests.integration.clusters import cluster_of, until_objects
 from tests.integration.kubernetes.kubectl import Kubectl

@@ -26,7 +26,15 @@ from tests.integration.network.policy_rig import (
 )
 from tests.needs import needs_pod_network
 from tests.unit.objects.traffic.making import namespace, node, pod, policy
-from tests.unit.objects.traffic.test_needs import BLOCKS, LABELS, NAMESPACES, PORTS, Cluster, selector, some
+from tests.unit.objects.traffic.test_node_needs import (
+    BLOCKS,
+    LABELS,
+    NAMESPACES,
+    PORTS,
+    Cluster,
+    selector,
+    some,
+)
 from tests.variants import exhaustive_except
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 

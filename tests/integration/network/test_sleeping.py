@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.workloads.sleeping import SLEEP_AFTER, WAKES
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.rtnetlink import Rtnetlink

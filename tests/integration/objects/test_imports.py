@@ -27,4 +27,4 @@ def test_tables_load_no_rules_of_pods() -> None:
         "for kind in KINDS: strategy_of(kind).row(kind.new(), 0)"
     )
     loaded = loaded_by(code)
-    assert not loaded & {"orchestra.objects.codec", "orchestra.objects.validation.containers"}
+    assert not loaded & {"orchestra.objects.codec", "orchestra.objects.validation.pod.containers"}

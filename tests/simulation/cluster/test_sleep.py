@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.control.agents import rounds
 from orchestra.control.controllers.plans import sleep
-from orchestra.objects.workloads.sleeping import SLEEP_AFTER, wakes, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, wakes, waking_replicas
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import discovery
 from tests.simulation.cluster import builders

@@ -3,7 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
-from orchestra.objects.volumes.standing import OWED, STANDING, WHOLE
+from orchestra.objects.volumes.failover_readiness import OWED, STANDING, WHOLE
 from orchestra_agent.node_shutdown import wait_for_last_copies
 from orchestra_agent.volumes.catalog import VolumeCatalog
 from tests.unit.control.controllers.plans.test_copies import World

@@ -13,7 +13,7 @@ from orchestra.objects import intstr
 from orchestra.objects.codec import Shape, from_json, schema_of, served_json, text, wire
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.codec.wire import from_wire
-from orchestra.objects.codec.zeros import clear_zeros, keep_form, same
+from orchestra.objects.codec.zero_values import clear_zeros, keep_form, same
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create, prepare_update

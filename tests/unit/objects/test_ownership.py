@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.memo import Memo
-from orchestra.objects.ownership import packing, sets
+from orchestra.objects.ownership import field_sets, packing
+from orchestra.objects.ownership.compression_dictionary import WORDS
 from orchestra.objects.ownership.entries import APPLY, UPDATE, Entries, Entry, Owner, from_messages
-from orchestra.objects.ownership.sets import FieldSet
-from orchestra.objects.ownership.vocabulary import WORDS
+from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.pb import meta
 
 Path = tuple[str, ...]
@@ -45,20 +45,20 @@ def encoded(pack: bytes) -> bytes:
 
 @given(PATHS, PATHS)
 def test_sets_are_sets_of_paths(left: frozenset[Path], right: frozenset[Path]) -> None:
-    assert sets.union(tree(left), tree(right)) == tree(left | right)
-    assert sets.intersection(tree(left), tree(right)) == tree(left & right)
-    assert sets.difference(tree(left), tree(right)) == tree(left - right)
-    assert len(list(sets.paths(tree(left)))) == len(left)
+    assert field_sets.union(tree(left), tree(right)) == tree(left | right)
+    assert field_sets.intersection(tree(left), tree(right)) == tree(left & right)
+    assert field_sets.difference(tree(left), tree(right)) == tree(left - right)
+    assert len(list(field_sets.paths(tree(left)))) == len(left)
 
 
 @given(JSON)
 def test_a_clients_set_is_refused_or_can_be_stored_and_printed(data: Any) -> None:
     try:
-        fields = sets.parsed(json.dumps(data).encode())
+        fields = field_sets.parsed(json.dumps(data).encode())
     except ValueError:
         return
-    assert sets.parsed(sets.compact(fields).encode()) == fields
-    assert all(path[0] in ".[" for path in sets.paths(fields))
+    assert field_sets.parsed(field_sets.compact(fields).encode()) == fields
+    assert all(path[0] in ".[" for path in field_sets.paths(fields))
 
 
 @pytest.mark.parametrize(
@@ -74,12 +74,12 @@ def test_a_clients_set_is_refused_or_can_be_stored_and_printed(data: Any) -> Non
 )
 def test_malformed_sets(text: bytes) -> None:
     with pytest.raises(ValueError):
-        sets.parsed(text)
+        field_sets.parsed(text)
 
 
 def test_keys_are_spelt_in_one_way() -> None:
     written = {'k:{ "protocol": "TCP", "port": 80 }': {".": {}}}
-    assert sets.parsed(json.dumps(written).encode()) == {'k:{"port":80,"protocol":"TCP"}': {}}
+    assert field_sets.parsed(json.dumps(written).encode()) == {'k:{"port":80,"protocol":"TCP"}': {}}
 
 
 @given(PATHS, PATHS, st.integers(-(2**40), 2**40))
@@ -99,7 +99,9 @@ def test_a_pack_expands_to_its_entries(
 
 @given(st.integers(0, 200), st.binary(max_size=4), st.integers(0, 4))
 def test_a_damaged_pack_leaves_its_object_readable(at: int, noise: bytes, lost: int) -> None:
-    pack = packing.packed({Owner("a", APPLY, "", ""): Entry("v1", sets.named("spec.x", "spec.replicas"), 7)})
+    pack = packing.packed(
+        {Owner("a", APPLY, "", ""): Entry("v1", field_sets.named("spec.x", "spec.replicas"), 7)}
+    )
     at %= len(pack)
     damaged = pack[:at] + noise + pack[at + lost :]
     assert len(packing.unpacked(damaged)) <= 1

@@ -6,7 +6,7 @@ from orchestra.objects import intstr
 from orchestra.objects.kinds import DAEMON_SET
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.strategies.daemon_set import STRATEGY
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.rollouts import progress_of, rollout_status
 from orchestra.pb import apps
 from tests.unit.store import samples

@@ -4,8 +4,8 @@ import pytest
 
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create, warnings_of
-from orchestra.objects.validation.sleeping import parse_idle_ns
-from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER
+from orchestra.objects.validation.workload.scale_to_zero import parse_idle_ns
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
 from orchestra.pb import apps, batch, core
 from tests.unit.control.controllers.cluster import deployment
 

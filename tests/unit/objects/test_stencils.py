@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.objects.codec import schema_of, served_json, text
 from orchestra.objects.codec.encode import compact
-from orchestra.objects.codec.stencils import stencil_of
+from orchestra.objects.codec.json_templates import stencil_of
 from orchestra.objects.kinds import KINDS
 from orchestra.pb import core, meta
 from tests.unit.objects.test_any_object import fill

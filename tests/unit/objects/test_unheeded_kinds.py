@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import from_json, from_manifest, to_json, to_manifest
 from orchestra.objects.codec.text import json_of
-from orchestra.objects.codec.zeros import same
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.table import cells, column_definitions

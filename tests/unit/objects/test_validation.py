@@ -7,7 +7,7 @@ import pytest
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.validation.findings import VIOLATIONS_MAX
+from orchestra.objects.validation.violations import VIOLATIONS_MAX
 
 LABEL_VALUE = (
     "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', "

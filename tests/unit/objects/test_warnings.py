@@ -7,7 +7,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
 from orchestra.objects.manifests import load_documents
-from orchestra.objects.validation.downward import FIELDS
+from orchestra.objects.validation.pod.downward_api import FIELDS
 from orchestra_agent.life.environment import NodeFacts, field_value
 
 PC = "spec.containers[0]"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.systems import sync_data, sync_directory
+from orchestra.base.system.portability import sync_data, sync_directory
 from orchestra_agent.edge.haproxy.backends import RELEASED
 from orchestra_agent.edge.haproxy.files import Version, files
 from orchestra_agent.edge.haproxy.plan import Pem

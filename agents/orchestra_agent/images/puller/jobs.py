@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels

@@ -14,7 +14,7 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.images.distribution.client import Registry, download
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError

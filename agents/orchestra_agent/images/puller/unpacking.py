@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.images.oci.digests import Digester
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller.compression import decompressed

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.workloads.sleeping import wakes
+from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.network.frontends import MASTERS
 from orchestra_agent.node.address import is_assigned

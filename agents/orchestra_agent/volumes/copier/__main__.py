@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.starting import skip_last_collections
+from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.pause import paused

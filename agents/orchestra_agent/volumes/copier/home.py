@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra_agent.runtime.spawner import mountinfo

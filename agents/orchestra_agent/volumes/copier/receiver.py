@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.room import Room
+from orchestra.base.system.disk_space import Room
 from orchestra.pb.trees_v1_pb2 import Block, Entry, Frame
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.room import mebibytes
+from orchestra.base.system.disk_space import mebibytes
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.trees_v1_pb2 import Block, Entry
 from orchestra_agent.runtime.spawner import mountinfo

@@ -15,7 +15,7 @@ from typing import Final
 
 from orchestra.aio.rpc.http2.sockets import acknowledges
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.base.own_sockets import Endpoint, duplicate, endpoint_of, tcp_connections
+from orchestra.base.system.process_sockets import Endpoint, duplicate, endpoint_of, tcp_connections
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.
 _TCP_INFO: Final = struct.Struct("=52xI")

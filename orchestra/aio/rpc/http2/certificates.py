@@ -13,7 +13,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.limits import MACHINE_PROTOCOL
 from orchestra.base.errors import UsageError
-from orchestra.base.systems import IS_LINUX
+from orchestra.base.system.portability import IS_LINUX
 
 ALPN: Final = "h2"
 _MFD_CLOEXEC: Final = 1

@@ -24,7 +24,7 @@ from orchestra.aio.rpc.limits import (
     Keepalive,
 )
 from orchestra.base.addresses import host_and_port
-from orchestra.base.systems import socket_failure
+from orchestra.base.system.portability import socket_failure
 
 if TYPE_CHECKING:
     import ssl

@@ -8,8 +8,8 @@ from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
-from orchestra.base.lazy_modules import defer_aiohttp_client
 from orchestra.base.log import get_logger
+from orchestra.base.startup.lazy_modules import defer_aiohttp_client
 
 log = get_logger("rpc")
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc.limits import CONNECTIONS_MAX
-from orchestra.base.systems import IS_LINUX
+from orchestra.base.system.portability import IS_LINUX
 
 # An address that this machine does not have, such as localhost's ::1 where IPv6 is off.
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)

@@ -10,7 +10,7 @@ from orchestra.objects.network.proxy_targets import SERVICE_NAME, Place, declare
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
-from orchestra.objects.workloads.sleeping import is_waiting, wakes
+from orchestra.objects.workloads.scale_to_zero import is_waiting, wakes
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore

@@ -13,7 +13,7 @@ from orchestra.api.rest.dashboard.files import file_named, names
 from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError, BadRequest, NotSupported, Unauthorized, Unavailable
-from orchestra.base.local_sockets import is_local
+from orchestra.base.system.local_sockets import is_local
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.sessions import Sessions
 from orchestra.security.access.web import WebContext

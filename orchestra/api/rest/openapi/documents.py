@@ -7,7 +7,7 @@ from orchestra.api.rest.calls import Route
 from orchestra.api.rest.openapi.custom import Json
 from orchestra.api.rest.openapi.definitions import Definitions
 from orchestra.api.rest.openapi.operations import paths
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.versions import KUBERNETES_VERSION
 
 INFO: Final = {"title": "Kubernetes", "version": KUBERNETES_VERSION.rpartition(".")[0]}
@@ -18,7 +18,7 @@ _TOKEN: Final = {
 # Paths or definitions by their names. None is a pause.
 Members: TypeAlias = Iterable[tuple[str, Json] | None]
 
-_dumps = long_json.encoder(check_circular=False)
+_dumps = large_json.encoder(check_circular=False)
 
 
 def v3_json(routes: Sequence[Route]) -> Iterator[bytes]:

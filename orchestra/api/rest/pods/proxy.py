@@ -26,7 +26,7 @@ from orchestra.objects.network.proxy_targets import (
     ready_places,
 )
 from orchestra.objects.selectors import parse_label_selector
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS, is_waiting, wakes
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, wakes
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore

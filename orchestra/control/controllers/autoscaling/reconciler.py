@@ -32,7 +32,7 @@ from orchestra.control.controllers.runner import Controller
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, UntypedObject, kind_of
 from orchestra.objects.selectors import NOTHING, parse_label_selector
-from orchestra.objects.workloads.sleeping import ASLEEP
+from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from orchestra.base.patterns import lazy_pattern
+from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability, is_built_in
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.proxy_targets import ready_endpoints

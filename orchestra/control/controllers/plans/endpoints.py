@@ -16,7 +16,7 @@ from orchestra.control.controllers.plans.pods import is_deleting, is_finished, i
 from orchestra.objects import intstr
 from orchestra.objects.pods.network import lasting_containers
 from orchestra.objects.validation.addresses import FAMILIES, family_of
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"

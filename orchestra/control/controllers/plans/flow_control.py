@@ -6,7 +6,7 @@ Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
 import copy
 from typing import Final
 
-from orchestra.objects.codec.zeros import same
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.policies.flow_defaults import AUTO_UPDATE, MANDATORY
 from orchestra.objects.times import time_from_ns

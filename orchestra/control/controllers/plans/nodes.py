@@ -24,13 +24,13 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
-from orchestra.objects.pods import tolerations
+from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, at_most_one, is_pinned, safe_after_ns
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
-NOT_READY_TAINT = tolerations.NOT_READY_TAINT
-UNREACHABLE_TAINT = tolerations.UNREACHABLE_TAINT
+NOT_READY_TAINT = default_tolerations.NOT_READY_TAINT
+UNREACHABLE_TAINT = default_tolerations.UNREACHABLE_TAINT
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
 # The reason of the condition Ready while a node's agent restarts.
 RESTARTING = "AgentRestarting"
@@ -265,7 +265,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
-            until_ns = tolerated_until_ns(tolerations.written(pod), taints, seen, now_ns)
+            until_ns = tolerated_until_ns(default_tolerations.written(pod), taints, seen, now_ns)
         if until_ns is None:
             continue
         at_ns = max(until_ns, floor_ns)

@@ -13,7 +13,7 @@ from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import is_healthy
-from orchestra.objects.volumes.standing import awaited_copies, claim_of
+from orchestra.objects.volumes.failover_readiness import awaited_copies, claim_of
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
 from orchestra.pb import core, storage
 

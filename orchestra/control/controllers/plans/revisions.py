@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.times import ns_of
-from orchestra.objects.workloads.sleeping import ASLEEP
+from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.objects.workloads.templates import HASH_LABEL, same_template
 from orchestra.pb import apps, core
 

@@ -34,7 +34,7 @@ from orchestra.objects.kinds import (
     UntypedObject,
     kind_of,
 )
-from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER, wake, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
 from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_CONTROLLER
 from orchestra.store.objects.options import WriteOptions

@@ -21,8 +21,8 @@ from orchestra.objects.kinds import (
     UntypedObject,
     kind_of,
 )
-from orchestra.objects.validation.sleeping import SLEEPING_KINDS, parse_idle_ns
-from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
+from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS, parse_idle_ns
+from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
 from orchestra.store.informer import Informers
 

@@ -9,8 +9,8 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.outlines import compact
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.objects.trimmed_objects import compact
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 

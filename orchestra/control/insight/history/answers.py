@@ -11,7 +11,7 @@ from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import MEMBERS, Rights
 from orchestra.objects import kinds
 from orchestra.objects.kinds.registry import Registry
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore

@@ -10,7 +10,7 @@ from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import Observation
 from orchestra.control.scheduling.advice.words import some
 from orchestra.objects import kinds
-from orchestra.objects.traffic.ends import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
+from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.traffic.verdicts import Connection, Reason, World
 from orchestra.pb import core

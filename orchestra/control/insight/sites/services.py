@@ -31,7 +31,7 @@ from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.traffic.indexes import LabelIndex
 from orchestra.objects.workloads.rollouts import progress_of
-from orchestra.objects.workloads.sleeping import wakes, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import wakes, waking_replicas
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Informers, Key

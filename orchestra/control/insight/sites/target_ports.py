@@ -16,7 +16,7 @@ from orchestra.control.scheduling.advice.words import some
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.objects.printers.ages import time_ns
-from orchestra.objects.traffic.ends import named_ports, shortest
+from orchestra.objects.traffic.peers import named_ports, shortest
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

@@ -25,7 +25,7 @@ from orchestra.objects.kinds import Kind, UntypedObject, kind_of
 from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.workloads import jobs
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.revisions import newest_of, revision_of
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.pb import core

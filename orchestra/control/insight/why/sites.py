@@ -24,7 +24,7 @@ from orchestra.control.insight.why.chain import Advise, Chain
 from orchestra.control.scheduling.advice.words import counted, some
 from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject, kind_of
-from orchestra.objects.workloads.makers import WORKLOADS
+from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore

@@ -14,7 +14,7 @@ from orchestra.control.scheduling.advice.search import Advice, Search
 from orchestra.control.scheduling.advice.subject import Order, Subject, unbound
 from orchestra.control.scheduling.advice.words import some
 from orchestra.control.scheduling.shape import PodShape
-from orchestra.objects.pods.priorities import HIGHEST
+from orchestra.objects.pods.admission.priorities import HIGHEST
 from orchestra.pb import core
 
 # Advice is searched for this many nodes, each the nearest of those with the same kinds of reasons.

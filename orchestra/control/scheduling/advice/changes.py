@@ -21,10 +21,10 @@ from orchestra.control.scheduling.advice.words import amount_text, some
 from orchestra.control.scheduling.shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import JOB, POD, kind_of
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.pods.tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.pb import core
 
 # Labels and taints with these words in their prefix state facts about a machine, which no command changes.

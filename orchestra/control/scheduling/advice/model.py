@@ -12,8 +12,8 @@ from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, shape_of
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.kinds import name_of
+from orchestra.objects.pods.admission.priorities import HIGHEST
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.pods.priorities import HIGHEST
 from orchestra.objects.policies import amounts, limit_ranges, quotas
 from orchestra.objects.quantity import ZERO
 from orchestra.objects.traffic.selecting import PolicySelections

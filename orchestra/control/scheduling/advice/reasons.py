@@ -12,8 +12,8 @@ from orchestra.control.scheduling.plugins import affinity, pod_affinity, spreadi
 from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.control.scheduling.rules import Spread
 from orchestra.control.scheduling.shape import PodShape
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.placement import pinned_node, term_matches
-from orchestra.objects.pods.tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.pb import core
 
 UNSCHEDULABLE_TAINT: Final = "node.kubernetes.io/unschedulable"

@@ -12,7 +12,7 @@ from typing import Final
 
 from orchestra.aio.python_programs import pip, python
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import processor
+from orchestra.base.system.portability import processor
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, short_hash
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.haproxy import LINK, SYSTEM_FOLDERS
-from orchestra.base.haproxy import PROGRAM as HAPROXY
 from orchestra.base.records import dataclass
+from orchestra.base.system.haproxy import LINK, SYSTEM_FOLDERS
+from orchestra.base.system.haproxy import PROGRAM as HAPROXY
 from orchestra.hosts.fleet.bundles.archives import Part
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.ssh.shell import Shell

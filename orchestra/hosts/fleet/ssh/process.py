@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Self, cast
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.portability import IS_WINDOWS
 
 OUTPUT_BYTES_MAX = 4 << 20
 # In its own session ssh has no terminal. So no jump host can ask a question, and the connections survive

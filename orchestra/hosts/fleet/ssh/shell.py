@@ -9,10 +9,10 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import BinaryIO, Self
 
-from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.base.systems import IS_WINDOWS
+from orchestra.base.system.open_files_limit import raise_open_files_limit
+from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.hosts.fleet.inventory.hosts import Host
 from orchestra.hosts.fleet.ssh.errors import explain, last_lines, wants_password
 from orchestra.hosts.fleet.ssh.passwords import Passwords

@@ -14,7 +14,7 @@ from orchestra.objects.cel.library import (
     lists,
     named_formats,
     operators,
-    ordered,
+    quantities_and_versions,
     strings,
     times,
     urls,
@@ -32,7 +32,7 @@ def _by_name(overloads: Iterable[Overload]) -> dict[str, list[Overload]]:
 
 FUNCTIONS: Final = _by_name(
     overload
-    for module in (operators, conversions, times, strings, formatting, lists, urls, addresses, ordered,
+    for module in (operators, conversions, times, strings, formatting, lists, urls, addresses, quantities_and_versions,
                    named_formats, authorization)
     for overload in module.OVERLOADS
 )  # fmt: skip

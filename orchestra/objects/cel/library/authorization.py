@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from orchestra.objects import names
-from orchestra.objects.cel.access import (
+from orchestra.objects.cel.authorizer import (
     AUTHORIZER,
     DECISION,
     GROUP_CHECK,

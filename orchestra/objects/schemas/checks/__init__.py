@@ -4,17 +4,17 @@ import re
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from orchestra.base.pauses import yield_to_loop_thread
+from orchestra.base.offloading import yield_to_loop_thread
 from orchestra.objects.schemas.checks.costs import check_rules
 from orchestra.objects.schemas.checks.defaults import check_defaults
 from orchestra.objects.schemas.checks.structure import check_structure, is_installed
-from orchestra.objects.schemas.effort import Effort, TooManySteps
 from orchestra.objects.schemas.embedded import embedded_violations
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import Node, compile_node, digest
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import each, present
+from orchestra.objects.schemas.work_limit import Effort, TooManySteps
+from orchestra.objects.validation.field_checks import each, present
+from orchestra.objects.validation.violations import Findings
 from orchestra.pb import apiextensions
 
 Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion

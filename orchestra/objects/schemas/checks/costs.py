@@ -3,13 +3,13 @@
 from typing import Final
 
 from orchestra.objects import cel
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.nodes import Node
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.programs import Compiled, compiled_rules, self_type, steps_to_compile
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import each
+from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.validation.field_checks import each
+from orchestra.objects.validation.violations import Findings
 
 RULE_COST_MAX: Final = 10_000_000
 SCHEMA_COST_MAX: Final = 100_000_000

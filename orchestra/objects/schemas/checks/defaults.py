@@ -5,7 +5,6 @@ from typing import Any
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import UNKNOWN, Path
 from orchestra.objects.schemas.correlation import ABSENT, Comparison
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.embedded import OWN_FIELDS, embedded_violations
 from orchestra.objects.schemas.faults import violations_of
 from orchestra.objects.schemas.nodes import Node
@@ -14,7 +13,8 @@ from orchestra.objects.schemas.pruning import Pruner
 from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
 from orchestra.objects.schemas.values import normalized
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.validation.violations import Findings
 
 _LINK = (None, "default")
 

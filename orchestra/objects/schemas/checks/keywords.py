@@ -4,12 +4,12 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.objects.schemas.nodes import TYPES, Props
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.syntax.tree import DEPTH_MAX
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each, present
+from orchestra.objects.validation.field_checks import choice, each, present
+from orchestra.objects.validation.violations import Findings
 
 _REASONS: Final = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
 _UNSUPPORTED: Final = frozenset(
@@ -34,7 +34,7 @@ def check_keyword(found: Findings, schema: Props, path: str, word: str, value: A
 
 def _is_json(raw: bytes) -> bool:
     try:
-        level = [long_json.loads(raw or b"null")]
+        level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
     for _ in range(DEPTH_MAX + 1):

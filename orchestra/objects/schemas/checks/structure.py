@@ -8,12 +8,12 @@ from typing import Any, Final
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.json_schema import DEPTH_MAX, TOO_DEEP
 from orchestra.objects.schemas.checks.keywords import check_keyword, needs
-from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.embedded import OWN_FIELDS
 from orchestra.objects.schemas.nodes import Props
 from orchestra.objects.schemas.paths import property_path
-from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import each
+from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.validation.field_checks import each
+from orchestra.objects.validation.violations import Findings
 
 # What only the schema of a field itself may say, and what it must be in an alternative.
 _STRUCTURE: Final = {

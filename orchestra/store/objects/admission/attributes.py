@@ -6,9 +6,9 @@ from dataclasses import field
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
@@ -206,7 +206,7 @@ class Attributes:
 
 
 def _text(value: Json | None) -> bytes:
-    return long_json.encoder()(value).encode()
+    return large_json.encoder()(value).encode()
 
 
 def _kind(type_: Part) -> Json:

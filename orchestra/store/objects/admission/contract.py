@@ -7,7 +7,7 @@ from typing import ClassVar, Final, TypeVar
 
 from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
 from orchestra.pb import meta

@@ -4,8 +4,8 @@ from functools import partial
 
 from orchestra.base.errors import Violation, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
+from orchestra.objects.pods.admission.pod_security import PRIVILEGED, level_of, violations
 from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
-from orchestra.objects.pods.security_levels import PRIVILEGED, level_of, violations
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request

@@ -1,7 +1,7 @@
 """Admission of Nodes."""
 
 from orchestra.objects.kinds import NODE
-from orchestra.objects.pods.tolerations import NOT_READY_TAINT
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT
 from orchestra.store.objects.admission.contract import Plugin, Request
 
 

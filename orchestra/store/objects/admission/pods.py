@@ -5,7 +5,8 @@ from functools import partial
 from operator import attrgetter
 
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_ACCOUNT
-from orchestra.objects.pods import priorities, runtime_classes, token_volume, tolerations
+from orchestra.objects.pods import token_volume
+from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
@@ -21,11 +22,11 @@ class DefaultTolerations(Plugin):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: Request) -> None:
-        tolerations.add_defaults(request.obj, request.old)
+        default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: Request) -> None:
         # The default tolerations that the pod has by now are not its author's.
-        tolerations.add_missing(request.obj, request.old)
+        default_tolerations.add_missing(request.obj, request.old)
 
 
 class PodAccount(InformedPlugin):

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import InternalError
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
-from orchestra.objects.custom.reviews import Review, WrongAnswer
+from orchestra.objects.custom.conversion_review import Review, WrongAnswer
 from orchestra.objects.kinds import UntypedObject
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from orchestra.base.errors import BadRequest, Violation
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import Version, rules

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from orchestra.base.pauses import LONG_BYTES, weight
+from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version, selection
 from orchestra.objects.field_selectors import FieldSelector

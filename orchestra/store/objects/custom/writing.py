@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from orchestra.base.errors import InternalError, NotFound
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.custom import Definition, Version
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.base.descriptors import raise_open_files_limit
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery

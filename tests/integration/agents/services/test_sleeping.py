@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.base.descriptors import raise_open_files_limit
+from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.hosts.local.addresses import free_port
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.link.outbox import Outbox
 from orchestra_agent.services.fallback.block import make_way

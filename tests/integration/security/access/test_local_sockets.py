@@ -3,7 +3,7 @@ import socket
 
 import pytest
 
-from orchestra.base import local_sockets
+from orchestra.base.system import local_sockets
 
 
 @pytest.mark.parametrize("find", [local_sockets._by_diagnostics, local_sockets._by_table])

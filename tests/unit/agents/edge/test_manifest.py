@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.base.haproxy import HAProxy
+from orchestra.base.system.haproxy import HAProxy
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical

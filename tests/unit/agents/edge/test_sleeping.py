@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.endpoints import waking

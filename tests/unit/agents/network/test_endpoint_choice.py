@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.load_balancer.candidates import is_candidate, weight
 from orchestra_agent.services.routes import endpoints_of

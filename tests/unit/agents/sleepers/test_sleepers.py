@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.link.outbox import Outbox

@@ -2,7 +2,7 @@
 
 from ipaddress import ip_address
 
-from orchestra.objects.workloads.sleeping import HOLD_SECONDS
+from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.frontends import Frontend
 from orchestra_agent.sleepers import waiting_room
 from orchestra_agent.sleepers.waiting_room import Packet, WaitingRoom

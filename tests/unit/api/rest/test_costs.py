@@ -10,15 +10,15 @@ import yaml
 
 from orchestra.api.rest import formats
 from orchestra.base.errors import Forbidden, TooLarge
-from orchestra.base.pauses import PAUSE
+from orchestra.base.offloading import PAUSE
 from orchestra.control.controllers.plans import endpoints
 from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.control.scheduling.rules import rules_of, tags_of
 from orchestra.control.scheduling.shape import shape_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_manifest
-from orchestra.objects.outlines import cut_for_outline, outline_of
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.trimmed_objects import cut_for_outline, outline_of
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import WriteOptions

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.api.rest.openapi.serving import V2_PROTOBUF
 from orchestra.base.varint import read_varint
-from orchestra.objects.docs.choices import CHOICES
+from orchestra.objects.docs.enum_values import CHOICES
 from orchestra.objects.kinds.resources import built_in
 from tests.unit.api.rest.asking import Exchange, Rest
 from tests.unit.objects.custom.samples import definition, version

@@ -8,9 +8,10 @@ from orchestra.control.controllers.plans.reclaiming import CLAIM_DELETED
 from orchestra.control.edge.certificates import tls_files
 from orchestra.objects import volumes
 from orchestra.objects.network.https import STANDINGS
-from orchestra.objects.pods import isolation, tolerations
-from orchestra.objects.volumes import copies, standing, versions
-from orchestra.objects.workloads.sleeping import ASLEEP
+from orchestra.objects.pods import isolation
+from orchestra.objects.pods.admission import default_tolerations
+from orchestra.objects.volumes import copies, failover_readiness, versions
+from orchestra.objects.workloads.scale_to_zero import ASLEEP
 
 PROVIDER = "HashiCorp/1.0 Terraform/1.10.0"
 JSON_PATCH = "application/json-patch+json"
@@ -23,7 +24,7 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
         STANDINGS,
         ASLEEP,
         isolation.CONFINED,
-        tolerations.WRITTEN,
+        default_tolerations.WRITTEN,
         tls_files.ISSUER,
         tls_files.WRITTEN,
         CLAIM_DELETED,
@@ -34,8 +35,8 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
         volumes.ERASE,
         volumes.ERASED_ON,
         copies.COPIES,
-        standing.STANDING,
-        standing.NO_FAILOVER,
+        failover_readiness.STANDING,
+        failover_readiness.NO_FAILOVER,
         versions.VERSION,
         versions.FOUND,
         versions.FAILURE,

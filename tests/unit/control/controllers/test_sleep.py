@@ -12,7 +12,13 @@ from orchestra.control.controllers.plans.pods import is_ready
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import API_SERVICE, DEPLOYMENT, ENDPOINT_SLICE, NODE, SERVICE, kind_of
-from orchestra.objects.workloads.sleeping import ASLEEP, HOLD_SECONDS, SLEEP_AFTER, WAKES, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import (
+    ASLEEP,
+    HOLD_SECONDS,
+    SLEEP_AFTER,
+    WAKES,
+    waking_replicas,
+)
 from orchestra.pb import admissionregistration, apps, autoscaling, core, meta
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.events import BURST, EventRecorder

@@ -22,7 +22,7 @@ from orchestra.objects import volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.copies import NO_ROOM, Task, read_copies, write_copies
-from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING, awaited_copies
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING, awaited_copies
 from orchestra.pb import core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers

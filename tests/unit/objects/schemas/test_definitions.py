@@ -6,7 +6,7 @@ import re
 import pytest
 
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
-from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.inline_validation import NeedsTime, quickly
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, list_of, ruled, table
 
 START = r"spec\.versions\[0\](\.schema\.openAPIV3Schema)?"

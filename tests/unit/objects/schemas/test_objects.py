@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import TooLarge
-from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.inline_validation import NeedsTime, quickly
 from orchestra.objects.schemas.faults import FAULTS_MAX
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.formats import format_check

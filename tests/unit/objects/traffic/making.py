@@ -6,7 +6,7 @@ import yaml
 
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.selectors import selector_from
-from orchestra.objects.traffic.ends import named_ports
+from orchestra.objects.traffic.peers import named_ports
 from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire
 from tests.unit.objects.unheeded import decoded

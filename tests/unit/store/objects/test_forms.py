@@ -2,7 +2,7 @@
 
 import json
 
-from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.kinds import DEPLOYMENT, POD
 from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.objects.test_codec_forms import with_zeros

@@ -3,11 +3,12 @@
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.base.pod_account import MOUNT_PATH
+from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods import token_volume, tolerations
+from orchestra.objects.pods import token_volume
+from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Put, Txn
@@ -15,7 +16,7 @@ from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.encoding import stored
 from tests.unit.store.samples import pod
 
-LOST = tolerations.UNREACHABLE_TAINT
+LOST = default_tolerations.UNREACHABLE_TAINT
 
 
 def tolerating(name: str, seconds: int) -> core.Pod:
@@ -25,7 +26,7 @@ def tolerating(name: str, seconds: int) -> core.Pod:
 
 
 def stays_for(of: core.Pod) -> list[int]:
-    return [each.tolerationSeconds for each in tolerations.written(of) if each.key == LOST]
+    return [each.tolerationSeconds for each in default_tolerations.written(of) if each.key == LOST]
 
 
 async def test_a_new_pod_looks_as_in_kubernetes(objects: ObjectStore) -> None:
@@ -33,7 +34,7 @@ async def test_a_new_pod_looks_as_in_kubernetes(objects: ObjectStore) -> None:
     assert (spec.serviceAccountName, spec.serviceAccount) == ("default", "default")
     assert (spec.HasField("priority"), spec.preemptionPolicy) == (True, "PreemptLowerPriority")
     assert [(each.key, each.tolerationSeconds) for each in spec.tolerations] == [
-        (tolerations.NOT_READY_TAINT, 300),
+        (default_tolerations.NOT_READY_TAINT, 300),
         (LOST, 300),
     ]
     (volume,) = spec.volumes

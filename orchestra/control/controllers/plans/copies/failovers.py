@@ -15,7 +15,7 @@ from orchestra.objects.times import format_seconds
 from orchestra.objects.volumes import HOLD
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, Chore, Copies, Task
-from orchestra.objects.volumes.standing import OWED, WHOLE, claim_of
+from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 _JOB: Final = "relocation"

@@ -11,7 +11,7 @@ from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy
-from orchestra.objects.volumes.standing import AGEING, OWED, STANDING, WHOLE
+from orchestra.objects.volumes.failover_readiness import AGEING, OWED, STANDING, WHOLE
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.turns import ACCOUNT, Turns, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.base.records import dataclass
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.kinds.resources import Resource

@@ -8,7 +8,7 @@ from typing import Any
 
 from orchestra.aio.loading import load
 from orchestra.base.errors import ApiError, BadRequest, Invalid
-from orchestra.base.pauses import LONG_BYTES
+from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import is_longer

@@ -5,7 +5,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from orchestra.base import long_json
+from orchestra.base import large_json
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, TooManyRequests
 from orchestra.objects.syntax.json_values import load_json
 
@@ -57,7 +57,7 @@ def review_of(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> 
 def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> Verdict:
     """Reads the answer of the webhook `name` to the review `uid`. Raises: BadAnswer."""
     try:
-        review = long_json.loads(_bounded(answer, "the answer").decode(errors="replace"))
+        review = large_json.loads(_bounded(answer, "the answer").decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
         why = "it is nested too deeply" if isinstance(error, RecursionError) else error
         raise BadAnswer(f"failed to call webhook: cannot read the answer: {why}") from None

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.objects.ownership import sets
+from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.layouts import DEDUCED
 from orchestra.objects.ownership.values import changes, fields_of, merged, without
 from tests.unit.api.rest.custom.widgets import APPLY, MERGE, SPEC, good, owners, path, widget, widgets
@@ -87,6 +87,6 @@ OBJECTS = st.dictionaries(st.sampled_from("abc"), VALUES)
 @given(OBJECTS, OBJECTS)
 def test_values_without_a_schema_merge_whatever_their_types(live, applied):
     value, stated = merged(DEDUCED, live, applied), fields_of(DEDUCED, applied)
-    assert not sets.difference(stated, fields_of(DEDUCED, value))
-    assert not sets.difference(changes(DEDUCED, live, value).written, stated)
+    assert not field_sets.difference(stated, fields_of(DEDUCED, value))
+    assert not field_sets.difference(changes(DEDUCED, live, value).written, stated)
     assert (without(DEDUCED, value, stated) or {}) == {name: live[name] for name in live.keys() - applied}

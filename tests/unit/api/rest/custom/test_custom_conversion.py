@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from orchestra.objects.custom.reviews import Review, WrongAnswer
+from orchestra.objects.custom.conversion_review import Review, WrongAnswer
 from orchestra.store.objects.remote import Answer, RemoteError, Why
 from tests.unit.api.rest.custom.widgets import (
     APPLY,

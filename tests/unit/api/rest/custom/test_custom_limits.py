@@ -9,7 +9,7 @@ from orchestra.objects.cel import patterns
 from orchestra.objects.expressions.compiling import Source, compiled
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.haste import NeedsTime, quickly
+from orchestra.objects.inline_validation import NeedsTime, quickly
 from orchestra.objects.schemas.nodes import compile_node
 from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good, path, widget
 from tests.unit.objects.custom.samples import crd, custom, definition, manifest, version

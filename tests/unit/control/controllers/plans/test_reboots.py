@@ -6,6 +6,7 @@ from datetime import datetime
 import pytest
 
 from orchestra.control.controllers.plans.reboots import STAGE_SECONDS, Cluster, plan
+from orchestra.objects.nodes.maintenance_windows import parse_window
 from orchestra.objects.nodes.reboots import (
     ANNOTATION,
     CANCELLED,
@@ -19,9 +20,8 @@ from orchestra.objects.nodes.reboots import (
     reboot_of,
     write_reboot,
 )
-from orchestra.objects.nodes.windows import parse_window
 from orchestra.objects.volumes import set_node
-from orchestra.objects.volumes.standing import STANDING
+from orchestra.objects.volumes.failover_readiness import STANDING
 from orchestra.objects.workloads.replacements import Workload
 from tests.unit.control.controllers.plans.test_copies import World
 from tests.unit.objects.workloads import node, workload

@@ -1,0 +1,165 @@
+"""The calls that write whole objects, a part of Client."""
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from orchestra.base.errors import BadRequest, InternalError
+from orchestra.client.calls.kinds import KindCalls
+from orchestra.client.custom_forms import manifest_of
+from orchestra.client.requests import naming, received, sent
+from orchestra.client.types import Outcome, kind_of_argument
+from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds.served import ParsedObject, is_custom
+from orchestra.pb import api_v1_pb2 as api
+
+_OUTCOMES: dict[int, Outcome] = {
+    api.ApplyResponse.CREATED: "created",
+    api.ApplyResponse.CONFIGURED: "configured",
+    api.ApplyResponse.UNCHANGED: "unchanged",
+}
+
+
+class WriteCalls(KindCalls):
+    """Creates, updates and applies. An object is a message, or a manifest as a plain JSON value.
+
+    A write of a custom object waits for its definition, if this client has just written that.
+    """
+
+    _field_manager: str
+
+    async def create(
+        self,
+        obj: UntypedObject,
+        *,
+        dry_run: bool = False,
+        planned: Sequence[UntypedObject] = (),
+        timeout: float | None = None,
+    ) -> UntypedObject:
+        """Creates an object and returns it with its defaults.
+
+        planned: for a dry run, Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
+        ClusterRoles that do not exist yet, and that admission is to count on.
+        Raises: AlreadyExists, Invalid.
+        """
+        request = api.CreateRequest(
+            object=await self._sent(obj),
+            dry_run=dry_run,
+            field_manager=self._field_manager,
+            planned=map(sent, planned),
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
+        )
+        return self._note(received(answer, obj), dry_run)
+
+    async def update(
+        self,
+        obj: UntypedObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        timeout: float | None = None,
+    ) -> UntypedObject:
+        """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
+
+        If metadata.resourceVersion is set, it has to be the newest. A custom object must have one.
+        Raises: Conflict, NotFound (also for the subresource), Invalid.
+        """
+        request = api.UpdateRequest(
+            object=await self._sent(obj),
+            dry_run=dry_run,
+            field_manager=self._field_manager,
+            subresource=subresource,
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
+        )
+        return self._note(received(answer, obj), dry_run)
+
+    async def apply(
+        self,
+        obj: UntypedObject,
+        *,
+        dry_run: bool = False,
+        planned: Sequence[UntypedObject] = (),
+        timeout: float | None = None,
+    ) -> tuple[UntypedObject, Outcome]:
+        """Creates an object, or merges it into the existing one, as `kubectl apply` does.
+
+        planned: as for `create`. Raises: Invalid.
+        """
+        request = api.ApplyRequest(
+            object=await self._sent(obj),
+            dry_run=dry_run,
+            field_manager=self._field_manager,
+            planned=map(sent, planned),
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
+        )
+        outcome = _OUTCOMES.get(answer.outcome)
+        if outcome is None:
+            raise InternalError("the response to an apply has no outcome")
+        return self._note(received(answer.object, obj), dry_run), outcome
+
+    async def _sent(self, obj: UntypedObject) -> api.Object:
+        envelope = sent(obj)
+        if envelope.HasField("custom"):
+            await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
+        return envelope
+
+    async def server_apply(
+        self,
+        manifest: Mapping[str, Any] | UntypedObject,
+        *,
+        force: bool = False,
+        subresource: str = "",
+        field_manager: str = "",
+        dry_run: bool = False,
+        planned: Sequence[UntypedObject] = (),
+        timeout: float | None = None,
+    ) -> UntypedObject:
+        """Creates or changes an object, as `kubectl apply --server-side` does.
+
+        manifest: the fields that the manager wants to own, as a message or in the JSON form. Those that it
+        applied before and now leaves out are removed, unless another manager owns them too.
+        force: takes fields from other managers. field_manager: in place of the client's.
+        planned: as for `create`.
+        Raises: Conflict, with a violation for each field that another manager owns; BadRequest, Invalid.
+        """
+        given = manifest
+        if isinstance(manifest, ParsedObject):
+            manifest = manifest_of(manifest)
+        elif not isinstance(manifest, Mapping):
+            from orchestra.objects.codec import to_manifest
+
+            manifest = to_manifest(manifest, fill_required=False)
+        metadata = manifest.get("metadata")
+        if not isinstance(metadata, Mapping) or not metadata.get("name") or not manifest.get("kind"):
+            raise BadRequest("apply needs a manifest with a kind and metadata.name")
+        namespace = metadata.get("namespace") or "default"
+        if is_custom(manifest):
+            await self._await_definition(manifest["apiVersion"], manifest["kind"])
+            group, _, version = manifest["apiVersion"].partition("/")
+            named: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
+        else:
+            kind = kind_of_argument(manifest["kind"])
+            named = naming(kind)
+            namespace = namespace if kind.namespaced else ""
+        request = api.PatchRequest(
+            **named,
+            namespace=namespace,
+            name=metadata["name"],
+            type=api.PatchRequest.APPLY,
+            patch=json.dumps(manifest).encode(),
+            subresource=subresource,
+            dry_run=dry_run,
+            field_manager=field_manager or self._field_manager,
+            force=force,
+            planned=map(sent, planned),
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
+        )
+        return self._note(received(answer, given), dry_run)

@@ -1,0 +1,29 @@
+"""Rules that ConfigMaps and Secrets share. Source: Kubernetes' pkg/apis/core/validation."""
+
+from collections.abc import Collection, Mapping
+
+from orchestra.objects import names
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+# All values of an object together.
+BYTES_MAX = 1 << 20
+_FROZEN = "field is immutable when `immutable` is set"
+_Config = core.ConfigMap | core.Secret
+
+
+def check_keys(found: Findings, path: str, keys: Collection[str]) -> None:
+    """Checks the syntax of keys, which become file names."""
+    for key in keys:
+        found.check(f"{path}[{key}]", key, names.config_key)
+
+
+def check_frozen(found: Findings, new: _Config, old: _Config, changed: Mapping[str, bool]) -> None:
+    """Checks that an immutable object keeps its content and stays immutable. changed: by path."""
+    if not old.immutable:
+        return
+    if not new.immutable:
+        found.forbidden("immutable", _FROZEN)
+    for path, differs in changed.items():
+        if differs:
+            found.forbidden(path, _FROZEN)

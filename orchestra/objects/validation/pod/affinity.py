@@ -1,0 +1,144 @@
+"""Rules of node affinity, pod affinity and topology spread constraints."""
+
+from collections import Counter
+
+from orchestra.objects import names
+from orchestra.objects.validation.metadata import validate_label_selector, validate_operator
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+_NODE_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
+_UNSATISFIABLE = ("DoNotSchedule", "ScheduleAnyway")
+
+
+def validate_affinity(found: Findings, affinity: core.Affinity, path: str) -> None:
+    """Checks the affinity to nodes and to other pods."""
+    node = affinity.nodeAffinity
+    node_path = f"{path}.nodeAffinity"
+    if node.HasField("requiredDuringSchedulingIgnoredDuringExecution"):
+        validate_node_selector(
+            found,
+            node.requiredDuringSchedulingIgnoredDuringExecution,
+            f"{node_path}.requiredDuringSchedulingIgnoredDuringExecution",
+        )
+    for index, preferred in enumerate(node.preferredDuringSchedulingIgnoredDuringExecution):
+        term_path = f"{node_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}]"
+        _weight(found, preferred.weight, term_path)
+        _node_term(found, preferred.preference, f"{term_path}.preference", is_required=False)
+    for field, pods in (("podAffinity", affinity.podAffinity), ("podAntiAffinity", affinity.podAntiAffinity)):
+        term_path = f"{path}.{field}"
+        for index, pod_term in enumerate(pods.requiredDuringSchedulingIgnoredDuringExecution):
+            _pod_term(found, pod_term, f"{term_path}.requiredDuringSchedulingIgnoredDuringExecution[{index}]")
+        for index, weighted in enumerate(pods.preferredDuringSchedulingIgnoredDuringExecution):
+            item_path = f"{term_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}]"
+            _weight(found, weighted.weight, item_path)
+            _pod_term(found, weighted.podAffinityTerm, f"{item_path}.podAffinityTerm")
+
+
+def validate_node_selector(found: Findings, selector: core.NodeSelector, path: str) -> None:
+    """Checks a node selector. A node matches if it matches any of the terms."""
+    terms = f"{path}.nodeSelectorTerms"
+    if not selector.nodeSelectorTerms:
+        found.required(terms, "must have at least one node selector term")
+    for index, term in enumerate(selector.nodeSelectorTerms):
+        _node_term(found, term, f"{terms}[{index}]", is_required=True)
+
+
+def _weight(found: Findings, weight: int, path: str) -> None:
+    if not 1 <= weight <= 100:
+        found.invalid(f"{path}.weight", weight, "must be in the range 1-100")
+
+
+def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_required: bool) -> None:
+    for index, expression in enumerate(term.matchExpressions):
+        item_path = f"{path}.matchExpressions[{index}]"
+        _requirement(found, expression, item_path)
+        for number, value in enumerate(expression.values if is_required else ()):
+            found.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
+    for index, field in enumerate(term.matchFields):
+        item_path = f"{path}.matchFields[{index}]"
+        if not _requirement(found, field, item_path):
+            continue
+        if field.key != "metadata.name":
+            found.lenient.invalid(f"{item_path}.key", field.key, "not a valid field selector key")
+        if field.operator not in ("In", "NotIn"):
+            found.lenient.invalid(f"{item_path}.operator", field.operator, "not a valid selector operator")
+        elif len(field.values) > 1:
+            found.lenient.required(f"{item_path}.values", "must be only one value for node field selector")
+        for number, value in enumerate(field.values):
+            found.lenient.check(f"{item_path}.values[{number}]", value, names.dns_subdomain)
+
+
+def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
+    """Checks the key, and that the values suit the operator. Returns whether all is well."""
+    before = len(found.violations)
+    operator = requirement.operator
+    values = requirement.values
+    found.check(f"{path}.key", requirement.key, names.qualified_name)
+    validate_operator(found, operator, values, path, _NODE_OPERATORS)
+    if operator in ("Gt", "Lt") and len(values) != 1:
+        found.required(f"{path}.values", "must be a single integer when `operator` is 'Lt' or 'Gt'")
+    return len(found.violations) == before
+
+
+def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
+    found.check_required(f"{path}.topologyKey", term.topologyKey, names.qualified_name, "can not be empty")
+    validate_label_selector(found, term.labelSelector, f"{path}.labelSelector")
+    validate_label_selector(found, term.namespaceSelector, f"{path}.namespaceSelector")
+    for index, namespace in enumerate(term.namespaces):
+        found.check(f"{path}.namespaces[{index}]", namespace, names.dns_label)
+    _label_keys(found.lenient, term, path, "matchLabelKeys")
+    _label_keys(found.lenient, term, path, "mismatchLabelKeys")
+    opposed = set(term.mismatchLabelKeys)
+    for index, key in enumerate(term.matchLabelKeys):
+        if key in opposed:
+            why = "exists in both matchLabelKeys and mismatchLabelKeys"
+            found.lenient.invalid(f"{path}.matchLabelKeys[{index}]", key, why)
+
+
+def _label_keys(
+    found: Findings, term: core.PodAffinityTerm | core.TopologySpreadConstraint, path: str, field: str
+) -> None:
+    """Checks the keys whose values a new pod adds to the selector. The selector must not have them too."""
+    keys = getattr(term, field)
+    selector = term.labelSelector
+    if keys and not term.HasField("labelSelector"):
+        found.forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
+        return
+    expressed = Counter(each.key for each in selector.matchExpressions)
+    for index, key in enumerate(keys):
+        found.check(f"{path}.{field}[{index}]", key, names.qualified_name)
+        if field == "matchLabelKeys" and expressed[key] + (key in selector.matchLabels) > 1:
+            found.invalid(f"{path}.{field}[{index}]", key, "exists in both matchLabelKeys and labelSelector")
+
+
+def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks how a pod is spread over nodes or zones."""
+    seen = set[tuple[str, str]]()
+    for index, constraint in enumerate(spec.topologySpreadConstraints):
+        item_path = f"{path}.topologySpreadConstraints[{index}]"
+        if constraint.maxSkew <= 0:
+            found.invalid(f"{item_path}.maxSkew", constraint.maxSkew, "must be greater than zero")
+        if not constraint.topologyKey:
+            found.required(f"{item_path}.topologyKey", "can not be empty")
+        if constraint.whenUnsatisfiable not in _UNSATISFIABLE:
+            found.not_supported(
+                f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _UNSATISFIABLE
+            )
+        for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
+            found.lenient.choice(item_path, constraint, field, ("Honor", "Ignore"))
+        _label_keys(found.lenient, constraint, item_path, "matchLabelKeys")
+        key = (constraint.topologyKey, constraint.whenUnsatisfiable)
+        if key in seen:
+            found.duplicate(item_path, f"{{{key[0]}, {key[1]}}}")
+        seen.add(key)
+        if constraint.HasField("minDomains"):
+            if constraint.minDomains <= 0:
+                found.invalid(f"{item_path}.minDomains", constraint.minDomains, "must be greater than zero")
+            if constraint.whenUnsatisfiable != "DoNotSchedule":
+                found.invalid(
+                    f"{item_path}.minDomains",
+                    constraint.minDomains,
+                    "can only use minDomains if whenUnsatisfiable=DoNotSchedule",
+                )
+        validate_label_selector(found, constraint.labelSelector, f"{item_path}.labelSelector")

@@ -1,0 +1,163 @@
+"""Rules of a container: its command, ports and mounts, and all its other parts."""
+
+from collections.abc import Mapping
+
+from orchestra.objects import names
+from orchestra.objects.validation.pod.environment import validate_environment
+from orchestra.objects.validation.pod.probes import validate_lifecycle, validate_probes
+from orchestra.objects.validation.pod.resources import validate_claims, validate_resources
+from orchestra.objects.validation.pod.restart_policy import validate_restarts
+from orchestra.objects.validation.pod.security_context import validate_container_security
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+PULL_POLICIES = ("Always", "IfNotPresent", "Never")
+_MESSAGE_POLICIES = ("File", "FallbackToLogsOnError")
+_PROPAGATIONS = ("Bidirectional", "HostToContainer", "None")
+_RECURSIONS = ("Disabled", "Enabled", "IfPossible")
+
+
+def validate_container(
+    found: Findings,
+    container: core.Container,
+    path: str,
+    spec: core.PodSpec,
+    volumes: Mapping[str, str],
+    *,
+    is_init: bool,
+) -> None:
+    """Checks a container of the pod `spec`. volumes: the type of each volume of the pod, by name."""
+    _program(found, container, path)
+    validate_ports(found, container, path)
+    validate_environment(found, container, path, volumes)
+    _mounts(found, container, path, volumes)
+    if container.volumeDevices:
+        _devices(found, container, path, volumes)
+    if container.HasField("resources"):
+        validate_resources(found, container.resources, f"{path}.resources")
+    if container.resources.claims:
+        claims = {claim.name for claim in spec.resourceClaims}
+        validate_claims(found.lenient, container.resources, claims, f"{path}.resources")
+    _resize_policy(found, container, f"{path}.resizePolicy")
+    if container.HasField("securityContext"):
+        validate_container_security(found, container.securityContext, f"{path}.securityContext", spec)
+    is_sidecar = is_init and container.restartPolicy == "Always"
+    validate_restarts(found, container, path)
+    if is_init and not is_sidecar:
+        for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle"):
+            if container.HasField(field):
+                found.forbidden(
+                    f"{path}.{field}", "may not be set for init containers without restartPolicy=Always"
+                )
+    else:
+        validate_probes(found, container, path)
+        if container.HasField("lifecycle"):
+            grace = spec.terminationGracePeriodSeconds
+            validate_lifecycle(found, container.lifecycle, f"{path}.lifecycle", grace)
+
+
+def _resize_policy(found: Findings, container: core.Container, path: str) -> None:
+    seen = set[str]()
+    for index, policy in enumerate(container.resizePolicy):
+        item_path = f"{path}[{index}]"
+        if found.one_of(f"{item_path}.resourceName", policy.resourceName, ("cpu", "memory"), optional=False):
+            found.unique(f"{item_path}.resourceName", policy.resourceName, seen)
+        found.one_of(
+            f"{item_path}.restartPolicy",
+            policy.restartPolicy,
+            ("NotRequired", "RestartContainer"),
+            optional=False,
+        )
+
+
+def _program(found: Findings, container: core.Container, path: str) -> None:
+    found.check_required(f"{path}.name", container.name, names.dns_label)
+    if not container.image and not container.command:
+        found.required(
+            f"{path}.command",
+            "a container without an image runs its command from the node's own file system: "
+            "set command (or image)",
+        )
+    if not container.image and container.command and not container.command[0]:
+        found.invalid(f"{path}.command[0]", "", "must name a program")
+    if any("\0" in word for word in (*container.command, *container.args)):
+        found.invalid(f"{path}.command", "", "must not contain a null character")
+    found.one_of(f"{path}.imagePullPolicy", container.imagePullPolicy, PULL_POLICIES)
+    found.one_of(f"{path}.terminationMessagePolicy", container.terminationMessagePolicy, _MESSAGE_POLICIES)
+
+
+def validate_ports(found: Findings, container: core.Container, path: str) -> None:
+    """Checks that ports are in range and have unique names."""
+    seen_names = set[str]()
+    for index, port in enumerate(container.ports):
+        item_path = f"{path}.ports[{index}]"
+        if port.name and found.check(f"{item_path}.name", port.name, names.port_name):
+            found.unique(f"{item_path}.name", port.name, seen_names)
+        if not port.containerPort:
+            found.required(f"{item_path}.containerPort")
+        else:
+            validate_port_number(found, f"{item_path}.containerPort", port.containerPort)
+        if port.hostPort:
+            validate_port_number(found, f"{item_path}.hostPort", port.hostPort)
+        found.one_of(f"{item_path}.protocol", port.protocol, PROTOCOLS, optional=False)
+
+
+def _mounts(found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]) -> None:
+    seen = set[str]()
+    for index, mount in enumerate(container.volumeMounts):
+        item_path = f"{path}.volumeMounts[{index}]"
+        if not mount.name:
+            found.required(f"{item_path}.name")
+        elif mount.name not in volumes:
+            found.not_found(f"{item_path}.name", mount.name)
+        if not mount.mountPath:
+            found.required(f"{item_path}.mountPath")
+        elif mount.mountPath in seen:
+            found.invalid(f"{item_path}.mountPath", mount.mountPath, "must be unique")
+        seen.add(mount.mountPath)
+        for field, inner in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
+            if inner:
+                found.check(f"{item_path}.{field}", inner, names.local_path)
+        if mount.subPath and mount.subPathExpr:
+            why = "subPathExpr and subPath are mutually exclusive"
+            found.invalid(f"{item_path}.subPathExpr", mount.subPathExpr, why)
+        found.choice(item_path, mount, "mountPropagation", _PROPAGATIONS)
+        if mount.mountPropagation == "Bidirectional" and not container.securityContext.privileged:
+            why = "Bidirectional mount propagation is available only to privileged containers"
+            found.forbidden(f"{item_path}.mountPropagation", why)
+        if mount.HasField("recursiveReadOnly"):
+            _recursion(found.lenient, mount, item_path)
+
+
+def _recursion(found: Findings, mount: core.VolumeMount, path: str) -> None:
+    found.choice(path, mount, "recursiveReadOnly", _RECURSIONS)
+    if mount.recursiveReadOnly not in ("Enabled", "IfPossible"):
+        return
+    if not mount.readOnly:
+        found.forbidden(f"{path}.recursiveReadOnly", "may only be specified when readOnly is true")
+    if mount.mountPropagation not in ("", "None"):
+        why = "may only be specified when mountPropagation is None or not specified"
+        found.forbidden(f"{path}.recursiveReadOnly", why)
+
+
+def _devices(found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]) -> None:
+    """Checks the claims that a container gets as block devices. Names and paths differ from the mounts'."""
+    taken = {
+        "name": {mount.name for mount in container.volumeMounts},
+        "devicePath": {mount.mountPath for mount in container.volumeMounts},
+    }
+    for index, device in enumerate(container.volumeDevices):
+        item_path = f"{path}.volumeDevices[{index}]"
+        found.needs(item_path, device, "name", "devicePath")
+        if device.name and device.name not in volumes:
+            found.not_found(f"{item_path}.name", device.name)
+        elif device.name and volumes[device.name] not in ("persistentVolumeClaim", "ephemeral"):
+            why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
+            found.lenient.invalid(f"{item_path}.name", device.name, why)
+        found.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
+        for field, seen in taken.items():
+            if (value := getattr(device, field)) in seen:
+                why = "must be unique among volumeDevices and volumeMounts"
+                found.lenient.invalid(f"{item_path}.{field}", value, why)
+            seen.add(value)

@@ -1,0 +1,68 @@
+"""Rules of the downward API: fieldRef and resourceFieldRef.
+
+Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
+"""
+
+import re
+
+from orchestra.objects import names
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+FIELDS = (
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.uid",
+    "spec.nodeName",
+    "spec.serviceAccountName",
+    "status.hostIP",
+    "status.hostIPs",
+    "status.podIP",
+    "status.podIPs",
+)
+# Only a file can hold all labels; a variable names one: metadata.labels['app'].
+FILE_FIELDS = ("metadata.annotations", "metadata.labels", *FIELDS[:3])
+_KEYED = re.compile(r"metadata\.(?:labels|annotations)\['([^']*)'\]")
+_STANDARD = ("cpu", "memory", "ephemeral-storage")
+_BYTE_DIVISORS = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
+_RESOURCES = tuple(f"{which}.{name}" for which in ("limits", "requests") for name in _STANDARD)
+
+
+def validate_field(
+    found: Findings, selector: core.ObjectFieldSelector, path: str, *, in_file: bool = False
+) -> None:
+    """Checks a fieldRef. in_file: of a file in a volume, not of a variable."""
+    item_path = f"{path}.fieldPath"
+    if not selector.fieldPath:
+        found.required(item_path)
+        return
+    if selector.apiVersion not in ("", "v1"):
+        why = f"error converting fieldPath: unsupported pod version: {selector.apiVersion[:64]}"
+        found.lenient.invalid(item_path, selector.fieldPath, why)
+    keyed = _KEYED.fullmatch(selector.fieldPath)
+    if keyed is not None:
+        problem = names.qualified_name(keyed[1].lower() if "annotations[" in keyed[0][:21] else keyed[1])
+        if problem is not None:
+            found.invalid(item_path, selector.fieldPath, problem)
+        return
+    # spec.host is the old name of spec.nodeName.
+    field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
+    (found.lenient if field in FIELDS else found).one_of(item_path, field, FILE_FIELDS if in_file else FIELDS)
+
+
+def validate_resource(found: Findings, selector: core.ResourceFieldSelector, path: str) -> None:
+    """Checks a resourceFieldRef."""
+    which, _, name = selector.resource.partition(".")
+    if not selector.resource:
+        found.required(f"{path}.resource")
+    elif which not in ("limits", "requests") or not (
+        name in _STANDARD or name.startswith("hugepages-") or "/" in name
+    ):
+        found.not_supported(f"{path}.resource", selector.resource, _RESOURCES)
+    elif "/" in name:
+        found.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCES)
+    divisor = found.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
+    known = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
+    if divisor and which in ("limits", "requests") and str(divisor) not in known:
+        why = f"only divisor's values {', '.join(known)} are supported with {selector.resource}"
+        found.lenient.invalid(f"{path}.divisor", selector.divisor.string, why)

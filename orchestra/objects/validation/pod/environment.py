@@ -1,0 +1,72 @@
+"""Rules of a container's variables. Source: Kubernetes' ValidateEnv and ValidateEnvFrom."""
+
+from collections.abc import Mapping
+
+from orchestra.objects import names
+from orchestra.objects.validation.pod.downward_api import validate_field, validate_resource
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+_SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
+
+
+def validate_environment(
+    found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
+) -> None:
+    """Checks env and envFrom. volumes: the type of each volume of the pod.
+
+    A container with a broken reference has never started, unless the reference is optional.
+    """
+    for index, variable in enumerate(container.env):
+        item_path = f"{path}.env[{index}]"
+        found.check_required(f"{item_path}.name", variable.name, names.env_var_name)
+        if "\0" in variable.value:
+            found.invalid(f"{item_path}.value", variable.value, "must not contain a null character")
+        if variable.HasField("valueFrom"):
+            _value_from(found, variable, f"{item_path}.valueFrom", volumes)
+    for index, source in enumerate(container.envFrom):
+        item_path = f"{path}.envFrom[{index}]"
+        if source.HasField("configMapRef") == source.HasField("secretRef"):
+            found.invalid(item_path, "", "must specify one of: `configMapRef` or `secretRef`")
+        if source.prefix:
+            found.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
+        for field, value in source.ListFields():
+            if field.name != "prefix":
+                (found.lenient if value.optional else found).check_required(
+                    f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name
+                )
+
+
+def _source_name(text: str) -> str | None:
+    """Kubernetes checks this name as the beginning of one, so it may end in a dash."""
+    return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
+
+
+def _value_from(found: Findings, variable: core.EnvVar, path: str, volumes: Mapping[str, str]) -> None:
+    given = {field.name: value for field, value in variable.valueFrom.ListFields()}
+    if variable.value:
+        found.invalid(path, list(given), "may not be specified when `value` is not empty")
+    if not given:
+        found.invalid(path, "", f"must specify one of: {_SOURCES}")
+    elif len(given) > 1:
+        found.invalid(path, list(given), "may not have more than one field specified at a time")
+    for name, source in given.items():
+        item_path = f"{path}.{name}"
+        if name == "fieldRef":
+            validate_field(found, source, item_path)
+        elif name == "resourceFieldRef":
+            validate_resource(found, source, item_path)
+        elif name == "fileKeyRef":
+            _file_key(found, source, item_path, volumes)
+        else:
+            judged = found.lenient if source.optional else found
+            judged.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
+            judged.check_required(f"{item_path}.key", source.key, names.config_key)
+
+
+def _file_key(found: Findings, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]) -> None:
+    found.needs(path, file, "volumeName", "path", "key")
+    if names.local_path(file.path):
+        found.invalid(f"{path}.path", file.path, "must be a path inside the volume")
+    if file.volumeName and file.volumeName not in volumes:
+        found.lenient.not_found(f"{path}.volumeName", file.volumeName)

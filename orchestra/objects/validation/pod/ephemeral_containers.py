@@ -1,0 +1,72 @@
+"""Rules of ephemeral containers, which `debug` adds to running pods. They are never changed or removed.
+
+Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContainersUpdate.
+"""
+
+from collections.abc import Mapping
+
+from orchestra.objects.validation.pod.containers import validate_container
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+# Fields of containers that ephemeral containers lack: they take no traffic and reserve no resources.
+_FORBIDDEN = (
+    "ports", "resources", "resizePolicy", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle",
+    "restartPolicy", "restartPolicyRules",
+)  # fmt: skip
+# Marks static pods.
+_MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
+
+
+def validate_ephemeral_containers(
+    found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
+) -> None:
+    """Checks the ephemeral containers of a pod."""
+    others = {container.name for container in (*spec.initContainers, *spec.containers)}
+    names = set(others)
+    for index, ephemeral in enumerate(spec.ephemeralContainers):
+        item_path = f"{path}.ephemeralContainers[{index}]"
+        common = ephemeral.ephemeralContainerCommon
+        for field, value in common.ListFields():
+            # Go's clients always send resources, also if they are empty.
+            if field.name in _FORBIDDEN and (field.name != "resources" or value.ByteSize()):
+                found.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
+                common = _without(common, field.name)
+        for number, mount in enumerate(common.volumeMounts):
+            for name in ("subPath", "subPathExpr"):
+                if getattr(mount, name):
+                    at = f"{item_path}.volumeMounts[{number}].{name}"
+                    found.forbidden(at, "cannot be set for an Ephemeral Container")
+        # Both messages have the same fields under the same numbers.
+        container = core.Container.FromString(common.SerializeToString())
+        validate_container(found, container, item_path, spec, volumes, is_init=False)
+        if common.name:
+            found.unique(f"{item_path}.name", common.name, names)
+        if ephemeral.targetContainerName and ephemeral.targetContainerName not in others:
+            found.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
+
+
+def _without(common: core.EphemeralContainerCommon, field: str) -> core.EphemeralContainerCommon:
+    copy = core.EphemeralContainerCommon()
+    copy.CopyFrom(common)
+    copy.ClearField(field)  # type: ignore[arg-type]
+    return copy
+
+
+def validate_ephemeral_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+    """Checks that a write only adds containers."""
+    if _MIRROR_ANNOTATION in old.metadata.annotations:
+        found.forbidden("", "static pods do not support ephemeral containers")
+        return
+    written = {
+        container.ephemeralContainerCommon.name: container for container in new.spec.ephemeralContainers
+    }
+    for container in old.spec.ephemeralContainers:
+        name = container.ephemeralContainerCommon.name
+        if name not in written:
+            why = f'existing ephemeral containers "{name}" may not be removed'
+        elif written[name] != container:
+            why = f'existing ephemeral containers "{name}" may not be changed'
+        else:
+            continue
+        found.forbidden("spec.ephemeralContainers", why)

@@ -1,0 +1,65 @@
+"""Rules of pods' annotations that have a meaning. Source: Kubernetes' ValidatePodSpecificAnnotations."""
+
+import re
+from collections.abc import Mapping
+
+from orchestra.objects import names
+from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+MIRROR = "kubernetes.io/config.mirror"
+# The name of a container follows it.
+SECCOMP = "container.seccomp.security.alpha.kubernetes.io/"
+POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
+_DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
+_INTEGER = re.compile(r"0|-[0-9]{1,10}|[1-9][0-9]{0,9}")
+_LOCALHOST = "localhost/"
+_TYPES = {"runtime/default": "RuntimeDefault", "docker/default": "RuntimeDefault", "unconfined": "Unconfined"}
+
+
+def validate_pod_annotations(
+    found: Findings, annotations: Mapping[str, str], spec: core.PodSpec, path: str
+) -> None:
+    """Checks the annotations at `path` of a pod or a template."""
+    containers = {each.name: each for each in (*spec.initContainers, *spec.containers)}
+    for key, value in sorted(annotations.items()):
+        at = f"{path}[{key}]"
+        name = key.partition("/")[2]
+        context = containers[name].securityContext if name in containers else core.SecurityContext()
+        if key == MIRROR and not spec.nodeName:
+            found.invalid(at, value, "must set spec.nodeName if mirror pod annotation is set")
+        elif key == _DELETION_COST and not (_INTEGER.fullmatch(value) and -(2**31) <= int(value) < 2**31):
+            found.invalid(at, value, "must be a 32bit integer")
+        elif key == POD_SECCOMP or key.startswith(SECCOMP):
+            profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
+            if found.check(at, value, _seccomp_problem):
+                _agrees(found, at, value, profile)
+        elif key.startswith(APP_ARMOR):
+            if name not in containers:
+                found.invalid(at, name, "container not found")
+            if value in ("", "runtime/default", "unconfined") or value.startswith(_LOCALHOST):
+                _agrees(found, at, value, context.appArmorProfile)
+            else:
+                found.invalid(at, value, "invalid AppArmor profile name")
+
+
+def _seccomp_problem(text: str) -> str | None:
+    if text.startswith(_LOCALHOST):
+        return names.local_path(text.removeprefix(_LOCALHOST))
+    return None if text in _TYPES else "must be a valid seccomp profile"
+
+
+def _agrees(
+    found: Findings, path: str, value: str, profile: core.SeccompProfile | core.AppArmorProfile
+) -> None:
+    is_same = value == _LOCALHOST + profile.localhostProfile or _TYPES.get(value) == profile.type
+    if profile.type and not is_same:
+        found.forbidden(path, "the profile in annotation and field must match")
+
+
+def validate_annotations_update(found: Findings, new: Mapping[str, str], old: Mapping[str, str]) -> None:
+    """Checks that the annotations which a node has acted on stay as they are."""
+    for key in sorted({*new, *old}):
+        if (key == MIRROR or key.startswith(APP_ARMOR)) and new.get(key) != old.get(key):
+            found.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")

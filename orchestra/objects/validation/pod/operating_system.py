@@ -1,0 +1,80 @@
+"""Rules of the operating system that a pod names, and of its options for Windows, which no node runs.
+
+Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from orchestra.objects import names
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+# The fields of security contexts that a pod for Windows may have.
+_ON_WINDOWS = ("windowsOptions", "runAsNonRoot")
+_USER = re.compile(
+    r"(?:(?:[^\\/:*?\"<>|.][^\\/:*?\"<>|]{0,14}|[a-zA-Z0-9][-.a-zA-Z0-9]{0,254})\\)?"
+    r"(?![. ]+$)[^\"/\\:;|=,+*?<>@\[\]]{1,104}"
+)
+_CREDENTIALS_BYTES_MAX = 64 * 1024
+
+
+def validate_system(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks spec.os, and that the pod has no settings of the other system."""
+    system = spec.os.name
+    if spec.HasField("os"):
+        found.one_of(f"{path}.os.name", system, ("linux", "windows"), optional=False)
+    for at, context in _contexts(spec, path):
+        if context.HasField("windowsOptions"):
+            _options(found, context.windowsOptions, f"{at}.windowsOptions")
+            if system == "linux":
+                found.forbidden(f"{at}.windowsOptions", "windows options cannot be set for a linux pod")
+        for field, _ in context.ListFields() if system == "windows" else ():
+            if field.name not in _ON_WINDOWS:
+                found.forbidden(f"{at}.{field.name}", "cannot be set for a windows pod")
+    for field, value in spec.ListFields() if system == "windows" else ():
+        is_shared = field.name in ("hostPID", "hostIPC") and value
+        if is_shared or field.name in ("hostUsers", "shareProcessNamespace", "resources"):
+            found.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
+    _host_processes(found, spec, path)
+
+
+def _contexts(spec: core.PodSpec, path: str) -> Iterator[tuple[str, Any]]:
+    yield f"{path}.securityContext", spec.securityContext
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(getattr(spec, field)):
+            yield f"{path}.{field}[{index}].securityContext", container.securityContext
+
+
+def _options(found: Findings, options: core.WindowsSecurityContextOptions, path: str) -> None:
+    found.optional(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
+    found.optional(path, options, "gmsaCredentialSpec", _credentials_problem)
+    found.optional(path, options, "runAsUserName", _user_problem)
+
+
+def _credentials_problem(text: str) -> str | None:
+    return None if 0 < len(text.encode()) <= _CREDENTIALS_BYTES_MAX else "must have from 1 byte to 64 KiB"
+
+
+def _user_problem(text: str) -> str | None:
+    is_valid = text.isprintable() and _USER.fullmatch(text)
+    return None if is_valid else "must be a user of Windows, as USER or DOMAIN\\USER"
+
+
+def _host_processes(found: Findings, spec: core.PodSpec, path: str) -> None:
+    shared, *own = [(at, context.windowsOptions) for at, context in _contexts(spec, path)]
+    of_pod = shared[1]
+    on_host = []
+    for at, options in own:
+        is_set = options.HasField("hostProcess")
+        on_host.append(options.hostProcess if is_set else of_pod.hostProcess)
+        if is_set and of_pod.HasField("hostProcess") and options.hostProcess != of_pod.hostProcess:
+            why = "pod hostProcess value must be identical if both are specified"
+            found.invalid(f"{at}.windowsOptions.hostProcess", options.hostProcess, why)
+    if any(on_host) and not all(on_host):
+        found.invalid(path, "", "if one container has hostProcess, then all must have it")
+    if any(on_host) and not spec.hostNetwork:
+        found.invalid(
+            f"{path}.hostNetwork", value=False, detail="must be true for containers with hostProcess"
+        )

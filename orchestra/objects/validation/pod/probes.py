@@ -1,0 +1,99 @@
+"""Rules of probes and lifecycle hooks."""
+
+from orchestra.objects import names
+from orchestra.objects.pods.signals import SIGNALS
+from orchestra.objects.validation.ports import validate_port_number, validate_port_reference
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+_SCHEMES = ("HTTP", "HTTPS")
+
+
+def validate_probes(found: Findings, container: core.Container, path: str) -> None:
+    """Checks a container's probes."""
+    for name, given, probe in (
+        ("livenessProbe", container.HasField("livenessProbe"), container.livenessProbe),
+        ("readinessProbe", container.HasField("readinessProbe"), container.readinessProbe),
+        ("startupProbe", container.HasField("startupProbe"), container.startupProbe),
+    ):
+        if given:
+            _probe(found, probe, f"{path}.{name}", is_readiness=name == "readinessProbe")
+
+
+def _probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
+    handlers = [field.name for field, _ in probe.handler.ListFields()]
+    _one_handler(found, handlers, path, "exec, httpGet, tcpSocket or grpc")
+    _exec(found, probe.handler.exec, "exec" in handlers, path)
+    _http(found, probe.handler.httpGet, "httpGet" in handlers, path)
+    if "tcpSocket" in handlers:
+        validate_port_reference(found, probe.handler.tcpSocket.port, f"{path}.tcpSocket.port")
+    if "grpc" in handlers:
+        validate_port_number(found, f"{path}.grpc.port", probe.handler.grpc.port)
+    found.at_least(f"{path}.initialDelaySeconds", probe.initialDelaySeconds, 0)
+    for field in ("timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"):
+        # 0 becomes the default.
+        found.at_least(f"{path}.{field}", getattr(probe, field), 0)
+    if not is_readiness and probe.successThreshold not in (0, 1):
+        found.invalid(f"{path}.successThreshold", probe.successThreshold, "must be 1")
+    if not probe.HasField("terminationGracePeriodSeconds"):
+        return
+    if is_readiness:
+        found.invalid(
+            f"{path}.terminationGracePeriodSeconds",
+            probe.terminationGracePeriodSeconds,
+            "must not be set for readinessProbes",
+        )
+    elif probe.terminationGracePeriodSeconds <= 0:
+        found.invalid(
+            f"{path}.terminationGracePeriodSeconds",
+            probe.terminationGracePeriodSeconds,
+            "must be greater than 0",
+        )
+
+
+def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
+    """Checks the hooks and the stop signal. No hook sleeps for longer than the pod's grace period."""
+    if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
+        found.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
+    for name, given, handler in (
+        ("postStart", lifecycle.HasField("postStart"), lifecycle.postStart),
+        ("preStop", lifecycle.HasField("preStop"), lifecycle.preStop),
+    ):
+        if not given:
+            continue
+        item_path = f"{path}.{name}"
+        handlers = [field.name for field, _ in handler.ListFields()]
+        _one_handler(found, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
+        _exec(found, handler.exec, "exec" in handlers, item_path)
+        _http(found, handler.httpGet, "httpGet" in handlers, item_path)
+        if "tcpSocket" in handlers:
+            validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
+        if "sleep" in handlers:
+            found.at_least(f"{item_path}.sleep.seconds", handler.sleep.seconds, 0)
+            if handler.sleep.seconds > grace_seconds:
+                why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
+                found.lenient.invalid(f"{item_path}.sleep.seconds", handler.sleep.seconds, why)
+
+
+def _one_handler(found: Findings, handlers: list[str], path: str, known: str) -> None:
+    if not handlers:
+        found.required(path, f"must specify a handler type: {known}")
+    for extra in handlers[1:]:
+        found.forbidden(f"{path}.{extra}", f"may not specify more than 1 handler type ({handlers[0]} is set)")
+
+
+def _exec(found: Findings, action: core.ExecAction, given: bool, path: str) -> None:
+    if given and not action.command:
+        found.required(f"{path}.exec.command")
+
+
+def _http(found: Findings, action: core.HTTPGetAction, given: bool, path: str) -> None:
+    if not given:
+        return
+    if not action.path:
+        found.required(f"{path}.httpGet.path")
+    validate_port_reference(found, action.port, f"{path}.httpGet.port")
+    found.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
+    for index, header in enumerate(action.httpHeaders):
+        judged = found.lenient if header.name else found
+        judged.check(f"{path}.httpGet.httpHeaders[{index}].name", header.name, names.header_name)

@@ -1,0 +1,122 @@
+"""Rules of requests and limits. Source: Kubernetes' validateResourceRequirements and validatePodResources."""
+
+from collections.abc import Mapping
+
+from orchestra.objects import names
+from orchestra.objects.pods.resources import amount_of, containers_amounts, is_extended, is_pod_level
+from orchestra.objects.quantity import NANO, Quantity, parse_quantity
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core, meta
+
+HUGE_PAGES = "hugepages-"
+_STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
+
+
+def may_overcommit(name: str) -> bool:
+    """Whether the request for a resource may be below its limit."""
+    return not is_extended(name) and not name.startswith(HUGE_PAGES)
+
+
+def validate_resources(found: Findings, resources: core.ResourceRequirements, path: str) -> None:
+    """Checks that no amount is negative, and that each request suits its limit."""
+    requests = validate_resource_list(found, resources.requests, f"{path}.requests")
+    limits = validate_resource_list(found, resources.limits, f"{path}.limits")
+    for name, asked in requests.items():
+        item_path = f"{path}.requests[{name}]"
+        text = resources.requests[name].string
+        if name in limits and asked > limits[name]:
+            limit = resources.limits[name].string
+            why = f"must be less than or equal to {name} limit of {limit}: lower the request, or remove it"
+            found.invalid(item_path, text, why)
+        elif may_overcommit(name):
+            continue
+        elif name not in resources.limits:
+            found.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
+        elif name in limits and asked != limits[name]:
+            found.lenient.invalid(item_path, text, f"must be equal to {name} limit of {limits[name]}")
+    used = {*requests, *limits}
+    if any(name.startswith(HUGE_PAGES) for name in used) and used.isdisjoint(("cpu", "memory")):
+        found.lenient.forbidden(path, "HugePages require cpu or memory")
+
+
+def validate_resource_list(
+    found: Findings, amounts: Mapping[str, meta.Quantity], path: str
+) -> dict[str, Quantity]:
+    """Checks the names and amounts of resources. Returns the amounts that are valid."""
+    valid = {}
+    for name, quantity in sorted(amounts.items()):
+        item_path = f"{path}[{name}]"
+        validate_resource_name(found, name, item_path)
+        amount = found.quantity(item_path, quantity.string)
+        if amount is None:
+            continue
+        valid[name] = amount
+        if is_extended(name) and amount.nanos % NANO:
+            found.invalid(item_path, quantity.string, "must be an integer")
+        elif name.startswith(HUGE_PAGES) and not _is_whole_pages(name, amount):
+            found.lenient.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
+    return valid
+
+
+def validate_resource_name(found: Findings, name: str, path: str) -> None:
+    """Checks the name of a resource that a container can ask for."""
+    if name in _STANDARD_RESOURCES or not found.check(path, name, names.qualified_name):
+        return
+    if "/" not in name and not name.startswith(HUGE_PAGES):
+        known = "cpu, memory, ephemeral-storage, hugepages-<size>, or a name with a domain (example.com/name)"
+        found.invalid(path, name, f"must be {known}")
+    elif is_extended(name) and name.startswith("requests."):
+        found.lenient.invalid(path, name, "doesn't follow extended resource name standard")
+
+
+def _is_whole_pages(name: str, amount: Quantity) -> bool:
+    try:
+        size = parse_quantity(name.removeprefix(HUGE_PAGES)).nanos
+    except ValueError:
+        return False
+    return size > 0 and amount.nanos % size == 0
+
+
+def validate_claims(
+    found: Findings, resources: core.ResourceRequirements, known: set[str], path: str
+) -> None:
+    """Checks the claims on devices that a container uses. known: the names of the pod's claims."""
+    seen: dict[str, set[str]] = {}
+    for index, claim in enumerate(resources.claims):
+        item_path = f"{path}.claims[{index}]"
+        requests = seen.setdefault(claim.name, set())
+        if not claim.name:
+            found.required(item_path)
+        elif claim.name not in known:
+            found.not_found(item_path, claim.name)
+        if claim.request:
+            found.check(f"{item_path}.request", claim.request, names.dns_label)
+        # Without a request, the container uses all of the claim.
+        if requests and (not claim.request or "" in requests or claim.request in requests):
+            found.duplicate(item_path, claim.name)
+        requests.add(claim.request)
+
+
+def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks the resources of the pod as a whole, and that they hold those of its containers."""
+    own = spec.resources
+    path = f"{path}.resources"
+    validate_resources(found, own, path)
+    if not all(each.lenient for each in found.violations):
+        return
+    found = found.lenient
+    if own.claims:
+        found.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
+    for field, amounts in (("requests", own.requests), ("limits", own.limits)):
+        for name in sorted(amounts):
+            if not is_pod_level(name):
+                found.not_supported(f"{path}.{field}[{name}]", name, ("cpu", HUGE_PAGES, "memory"))
+    for name, together in sorted(containers_amounts(spec).items()):
+        if name in own.requests and together > amount_of(name, text := own.requests[name].string):
+            why = "must be greater than or equal to aggregate container requests"
+            found.invalid(f"{path}.requests[{name}]", text, why)
+    for index, container in enumerate(spec.containers):
+        for name, limit in sorted(container.resources.limits.items()):
+            if name in own.limits and parse_quantity(limit.string) > parse_quantity(own.limits[name].string):
+                why = f"must be less than or equal to pod limits of {own.limits[name].string}"
+                found.invalid(f"{path}.containers[{index}][{name}].limits", limit.string, why)

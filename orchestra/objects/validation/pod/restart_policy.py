@@ -1,0 +1,34 @@
+"""Rules of a container's restartPolicy and restartPolicyRules.
+
+Source: Kubernetes' validateContainerRestartPolicy.
+"""
+
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+_POLICIES = ("Always", "OnFailure", "Never")
+_ACTIONS = ("Restart", "RestartAllContainers")
+_OPERATORS = ("In", "NotIn")
+_RULES_MAX = 20
+_CODES_MAX = 255
+
+
+def validate_restarts(found: Findings, container: core.Container, path: str) -> None:
+    """Checks restartPolicy and restartPolicyRules."""
+    found.choice(path, container, "restartPolicy", _POLICIES)
+    rules = container.restartPolicyRules
+    if rules and not container.restartPolicy:
+        found.required(
+            f"{path}.restartPolicy", "must specify restartPolicy when restartPolicyRules are specified"
+        )
+    if len(rules) > _RULES_MAX:
+        found.too_many(f"{path}.restartPolicyRules", len(rules), _RULES_MAX)
+    for index, rule in enumerate(rules[:_RULES_MAX]):
+        item_path = f"{path}.restartPolicyRules[{index}]"
+        found.one_of(f"{item_path}.action", rule.action, _ACTIONS, optional=False)
+        if not rule.HasField("exitCodes"):
+            found.required(f"{item_path}.exitCodes", "must be specified")
+            continue
+        found.one_of(f"{item_path}.exitCodes.operator", rule.exitCodes.operator, _OPERATORS, optional=False)
+        if len(rule.exitCodes.values) > _CODES_MAX:
+            found.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _CODES_MAX)

@@ -1,0 +1,111 @@
+"""Rules of security contexts. Source: Kubernetes, ValidateSecurityContext and ValidatePodSecurityContext."""
+
+from orchestra.objects import names
+from orchestra.objects.pods.network import is_network_sysctl
+from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+ID_MAX = 2**31 - 1
+_PROFILE_TYPES = ("Localhost", "RuntimeDefault", "Unconfined")
+_PROFILE_BYTES_MAX = 4095
+_POLICIES = {
+    "fsGroupChangePolicy": ("Always", "OnRootMismatch"),
+    "supplementalGroupsPolicy": ("Merge", "Strict"),
+    "seLinuxChangePolicy": ("Recursive",),
+}
+_IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
+
+
+def validate_pod_security(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks the security context of a pod, and the namespaces that it shares with the node."""
+    context = spec.securityContext
+    at = f"{path}.securityContext"
+    if spec.hostPID and spec.shareProcessNamespace:
+        detail = "ShareProcessNamespace and HostPID cannot both be enabled"
+        found.invalid(f"{at}.shareProcessNamespace", value=True, detail=detail)
+    if has_own_users(spec):
+        _own_users(found.lenient, spec, path)
+    if not context.ByteSize():
+        return
+    _shared_fields(found, context, at)
+    found.between(f"{at}.fsGroup", context.fsGroup, 0, ID_MAX)
+    for index, group in enumerate(context.supplementalGroups):
+        found.between(f"{at}.supplementalGroups[{index}]", group, 0, ID_MAX)
+    for field, supported in _POLICIES.items():
+        found.lenient.choice(at, context, field, supported)
+    _sysctls(found, spec, f"{at}.sysctls")
+
+
+def validate_container_security(
+    found: Findings, context: core.SecurityContext, path: str, spec: core.PodSpec
+) -> None:
+    """Checks the security context of a container of the pod `spec`."""
+    _shared_fields(found, context, path)
+    found.lenient.choice(path, context, "procMount", ("Default", "Unmasked"))
+    if context.procMount == "Unmasked" and not has_own_users(spec):
+        found.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
+    if not context.HasField("allowPrivilegeEscalation") or context.allowPrivilegeEscalation:
+        return
+    if context.privileged:
+        detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true"
+        found.invalid(path, value=False, detail=detail)
+    # Kubernetes refuses only this spelling, and charts rely on that.
+    if "CAP_SYS_ADMIN" in context.capabilities.add:
+        detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
+        found.invalid(path, value=False, detail=detail)
+
+
+def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:
+    why = "when `hostUsers` is false"
+    for field in ("hostNetwork", "hostPID", "hostIPC"):
+        if getattr(spec, field):
+            found.forbidden(f"{path}.{field}", why)
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(getattr(spec, field)):
+            if container.volumeDevices:
+                found.forbidden(f"{path}.{field}[{index}].volumeDevices", why)
+
+
+def _shared_fields(
+    found: Findings, context: core.SecurityContext | core.PodSecurityContext, path: str
+) -> None:
+    found.between(f"{path}.runAsUser", context.runAsUser, 0, ID_MAX)
+    found.between(f"{path}.runAsGroup", context.runAsGroup, 0, ID_MAX)
+    if context.HasField("seccompProfile"):
+        at = f"{path}.seccompProfile"
+        _profile(found, context.seccompProfile, at, "seccomp")
+        found.check(f"{at}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path)
+    if context.HasField("appArmorProfile"):
+        at = f"{path}.appArmorProfile"
+        name = context.appArmorProfile.localhostProfile
+        _profile(found.lenient, context.appArmorProfile, at, "AppArmor")
+        if name != name.strip():
+            found.lenient.invalid(f"{at}.localhostProfile", name, "must not be padded with whitespace")
+        if len(name.encode()) > _PROFILE_BYTES_MAX:
+            found.lenient.too_long(f"{at}.localhostProfile", _PROFILE_BYTES_MAX)
+
+
+def _profile(
+    found: Findings, profile: core.SeccompProfile | core.AppArmorProfile, path: str, of: str
+) -> None:
+    found.one_of(f"{path}.type", profile.type, _PROFILE_TYPES, optional=False)
+    if profile.type == "Localhost" and not profile.localhostProfile:
+        found.required(f"{path}.localhostProfile", f"must be set when {of} type is Localhost")
+    elif profile.type != "Localhost" and profile.HasField("localhostProfile"):
+        why = f"can only be set when {of} type is Localhost"
+        found.lenient.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
+
+
+def _sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
+    seen = set[str]()
+    for index, sysctl in enumerate(spec.securityContext.sysctls):
+        # kernel/msgmax and kernel.msgmax are the same.
+        item_path = f"{path}[{index}].name"
+        dotted = sysctl.name.replace("/", ".")
+        if found.check_required(item_path, sysctl.name, names.sysctl_name):
+            found.unique(item_path, dotted, seen)
+        if spec.hostNetwork and is_network_sysctl(sysctl.name):
+            found.invalid(item_path, sysctl.name, "may not be specified when 'hostNetwork' is true")
+        elif spec.hostIPC and dotted.startswith(_IPC_SYSCTLS):
+            found.lenient.invalid(item_path, sysctl.name, "may not be specified when 'hostIPC' is true")

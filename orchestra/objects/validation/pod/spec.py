@@ -1,0 +1,222 @@
+"""Rules of pods and pod templates."""
+
+from collections.abc import Mapping
+from functools import lru_cache
+
+from orchestra.objects import names
+from orchestra.objects.pods import dns
+from orchestra.objects.pods.token_volume import encoded_alike
+from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.metadata import validate_annotations, validate_labels
+from orchestra.objects.validation.pod.affinity import validate_affinity, validate_spread_constraints
+from orchestra.objects.validation.pod.containers import validate_container
+from orchestra.objects.validation.pod.ephemeral_containers import validate_ephemeral_containers
+from orchestra.objects.validation.pod.known_annotations import validate_pod_annotations
+from orchestra.objects.validation.pod.operating_system import validate_system
+from orchestra.objects.validation.pod.resources import validate_pod_resources, validate_resource_list
+from orchestra.objects.validation.pod.security_context import validate_pod_security
+from orchestra.objects.validation.pod.volumes import validate_ephemeral_claims, validate_volumes
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core, node
+
+RESTART_POLICIES = ("Always", "OnFailure", "Never")
+_DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")
+_TOLERATION_OPERATORS = ("Equal", "Exists")
+TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
+PREEMPTION_POLICIES = ("PreemptLowerPriority", "Never")
+_SECONDS_MAX = 2**31 - 1
+# Larger specs are not cached.
+_CACHED_BYTES_MAX = 16 * 1024
+
+
+def validate_pod(found: Findings, pod: core.Pod) -> None:
+    """Checks a pod."""
+    data = encoded_alike(pod.spec)
+    if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
+        _validate_runnable(found, pod.spec)
+    if pod.metadata.annotations:
+        validate_pod_annotations(found.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
+    validate_ephemeral_claims(found, pod)
+
+
+@lru_cache(maxsize=64)
+def _is_valid_spec(data: bytes) -> bool:
+    """Whether an encoded spec is valid. The cache serves pods of one template, whose specs are equal."""
+    found = Findings()
+    _validate_runnable(found, core.PodSpec.FromString(data))
+    return not found.violations
+
+
+def _validate_runnable(found: Findings, spec: core.PodSpec) -> None:
+    """Checks the spec of a pod. A template may leave its images to a program that fills them in."""
+    validate_pod_spec(found, spec, "spec")
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(getattr(spec, field)):
+            if container.image != container.image.strip():
+                why = "must not have leading or trailing whitespace"
+                found.invalid(f"spec.{field}[{index}].image", container.image, why)
+    for index, volume in enumerate(spec.volumes):
+        if volume.volumeSource.HasField("image"):
+            found.needs(f"spec.volumes[{index}].image", volume.volumeSource.image, "reference")
+
+
+def validate_pod_template(found: Findings, template: core.PodTemplateSpec, path: str) -> None:
+    """Checks a pod template."""
+    validate_labels(found, template.metadata.labels, f"{path}.metadata.labels")
+    validate_annotations(found, template.metadata.annotations, f"{path}.metadata.annotations")
+    if annotations := template.metadata.annotations:
+        validate_pod_annotations(found.lenient, annotations, template.spec, f"{path}.metadata.annotations")
+    validate_pod_spec(found, template.spec, f"{path}.spec")
+    if template.spec.ephemeralContainers:
+        found.forbidden(
+            f"{path}.spec.ephemeralContainers", "ephemeral containers not allowed in pod template"
+        )
+
+
+def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks the spec of a pod or a template."""
+    volumes = validate_volumes(found, spec, path)
+    _containers(found, spec, path, volumes)
+    validate_ephemeral_containers(found, spec, path, volumes)
+    found.one_of(f"{path}.restartPolicy", spec.restartPolicy, RESTART_POLICIES, optional=False)
+    found.one_of(f"{path}.dnsPolicy", spec.dnsPolicy, _DNS_POLICIES)
+    found.choice(path, spec, "preemptionPolicy", PREEMPTION_POLICIES)
+    if spec.HasField("activeDeadlineSeconds"):
+        found.between(f"{path}.activeDeadlineSeconds", spec.activeDeadlineSeconds, 1, _SECONDS_MAX)
+    validate_labels(found, spec.nodeSelector, f"{path}.nodeSelector")
+    validate_tolerations(found, spec, path)
+    if spec.HasField("affinity"):
+        validate_affinity(found, spec.affinity, f"{path}.affinity")
+    validate_spread_constraints(found, spec, path)
+    _names(found, spec, path)
+    if spec.HasField("dnsConfig") or spec.dnsPolicy == "None":
+        _resolver(found.lenient, spec, f"{path}.dnsConfig")
+    validate_pod_security(found, spec, path)
+    contexts = (each.securityContext for each in (*spec.initContainers, *spec.containers))
+    is_named = spec.HasField("os") or spec.securityContext.HasField("windowsOptions")
+    if is_named or any(context.HasField("windowsOptions") for context in contexts):
+        validate_system(found.lenient, spec, path)
+    validate_resource_list(found, spec.overhead, f"{path}.overhead")
+    if spec.HasField("resources"):
+        validate_pod_resources(found, spec, path)
+    if spec.resourceClaims:
+        _device_claims(found.lenient, spec, f"{path}.resourceClaims")
+    for index, gate in enumerate(spec.readinessGates):
+        found.check(f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name)
+    seen = set[str]()
+    for index, scheduling_gate in enumerate(spec.schedulingGates):
+        item_path = f"{path}.schedulingGates[{index}].name"
+        if found.check(item_path, scheduling_gate.name, names.qualified_name):
+            found.unique(item_path, scheduling_gate.name, seen)
+
+
+def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
+    if not spec.containers:
+        found.required(f"{path}.containers", "a pod needs at least one container")
+    seen = set[str]()
+    for field, containers in (("initContainers", spec.initContainers), ("containers", spec.containers)):
+        for index, container in enumerate(containers):
+            item_path = f"{path}.{field}[{index}]"
+            if container.name:
+                found.unique(f"{item_path}.name", container.name, seen)
+            validate_container(found, container, item_path, spec, volumes, is_init=field == "initContainers")
+            if spec.restartPolicy == "Never":
+                for number, policy in enumerate(container.resizePolicy):
+                    if policy.restartPolicy == "RestartContainer" and not container.restartPolicy:
+                        where = f"{item_path}.resizePolicy[{number}].restartPolicy"
+                        detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
+                        found.invalid(where, policy.restartPolicy, detail)
+    taken = set[tuple[int, str, str]]()
+    for index, container in enumerate(spec.containers):
+        for number, port in enumerate(container.ports):
+            if port.hostPort:
+                item_path = f"{path}.containers[{index}].ports[{number}].hostPort"
+                key = (port.hostPort, port.protocol, port.hostIP)
+                if key in taken:
+                    found.duplicate(item_path, port.hostPort)
+                taken.add(key)
+                if spec.hostNetwork and port.hostPort != port.containerPort:
+                    why = "must match `containerPort` when `hostNetwork` is true"
+                    found.lenient.invalid(item_path, port.hostPort, why)
+
+
+def _names(found: Findings, spec: core.PodSpec, path: str) -> None:
+    for field, value, check in (
+        ("nodeName", spec.nodeName, names.dns_subdomain),
+        ("serviceAccountName", spec.serviceAccountName, names.dns_subdomain),
+        ("priorityClassName", spec.priorityClassName, names.dns_subdomain),
+        ("hostname", spec.hostname, names.dns_label),
+        ("subdomain", spec.subdomain, names.dns_label),
+    ):
+        if value:
+            found.check(f"{path}.{field}", value, check)
+    found.optional(path, spec, "runtimeClassName", names.dns_subdomain)
+    for index, alias in enumerate(spec.hostAliases):
+        (found.lenient if alias.ip else found).check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem)
+        for number, hostname in enumerate(alias.hostnames):
+            found.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
+
+
+def _resolver(found: Findings, spec: core.PodSpec, path: str) -> None:
+    config = spec.dnsConfig
+    if spec.dnsPolicy == "None" and not config.nameservers:
+        at = f"{path}.nameservers" if spec.HasField("dnsConfig") else path
+        found.required(at, "must provide at least one DNS nameserver when `dnsPolicy` is None")
+    for field, limit in (("nameservers", dns.NAMESERVERS_MAX), ("searches", dns.SEARCHES_MAX)):
+        values = getattr(config, field)
+        if len(values) > limit:
+            found.invalid(f"{path}.{field}", list(values), f"must not have more than {limit} {field}")
+    if len(" ".join(config.searches)) > dns.SEARCH_LINE_MAX:
+        why = (
+            f"must not have more than {dns.SEARCH_LINE_MAX} characters (including spaces) in the search list"
+        )
+        found.invalid(f"{path}.searches", list(config.searches), why)
+    for index, server in enumerate(config.nameservers):
+        found.check(f"{path}.nameservers[{index}]", server, ip_problem)
+    for index, domain in enumerate(config.searches):
+        found.check(f"{path}.searches[{index}]", domain, names.search_domain)
+    for index, option in enumerate(config.options):
+        if not option.name:
+            found.required(f"{path}.options[{index}]", "must not be empty")
+
+
+def _device_claims(found: Findings, spec: core.PodSpec, path: str) -> None:
+    seen = set[str]()
+    for index, claim in enumerate(spec.resourceClaims):
+        item_path = f"{path}[{index}]"
+        if found.check_required(f"{item_path}.name", claim.name, names.dns_label):
+            found.unique(f"{item_path}.name", claim.name, seen)
+        if claim.HasField("resourceClaimName") == claim.HasField("resourceClaimTemplateName"):
+            why = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
+            found.invalid(item_path, claim, why)
+        for field in ("resourceClaimName", "resourceClaimTemplateName"):
+            found.optional(item_path, claim, field, names.dns_subdomain)
+
+
+def validate_tolerations(found: Findings, spec: core.PodSpec | node.Scheduling, path: str) -> None:
+    """Checks tolerations."""
+    for index, toleration in enumerate(spec.tolerations):
+        item_path = f"{path}.tolerations[{index}]"
+        if toleration.key:
+            found.check(f"{item_path}.key", toleration.key, names.qualified_name)
+        elif toleration.operator != "Exists":
+            found.invalid(
+                f"{item_path}.operator",
+                toleration.operator,
+                'operator must be Exists when `key` is empty, which means "match all values and all keys"',
+            )
+        found.one_of(f"{item_path}.operator", toleration.operator, _TOLERATION_OPERATORS)
+        found.one_of(f"{item_path}.effect", toleration.effect, TAINT_EFFECTS)
+        if toleration.operator == "Exists":
+            if toleration.value:
+                found.invalid(
+                    f"{item_path}.value", toleration.value, "value must be empty when `operator` is 'Exists'"
+                )
+        else:
+            found.check(f"{item_path}.value", toleration.value, names.label_value)
+        if toleration.HasField("tolerationSeconds") and toleration.effect != "NoExecute":
+            found.invalid(
+                f"{item_path}.effect",
+                toleration.effect,
+                "effect must be 'NoExecute' when `tolerationSeconds` is set",
+            )

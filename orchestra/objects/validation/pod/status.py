@@ -1,0 +1,72 @@
+"""Rules of pod status, which agents report."""
+
+from orchestra.objects import names
+from orchestra.objects.pods.phases import PHASES
+from orchestra.objects.pods.readiness import AGENT_CONDITIONS
+from orchestra.objects.validation.addresses import family_of, ip_problem
+from orchestra.objects.validation.ports import validate_port_number
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core
+
+
+def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+    """Checks a status. A container that ended under restartPolicy Never cannot run again."""
+    status = new.status
+    found.one_of("status.phase", status.phase, PHASES)
+    if status.nominatedNodeName:
+        found.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
+    if status.podIP:
+        found.check("status.podIP", status.podIP, ip_problem)
+    lenient = found.lenient
+    _addresses(lenient, status)
+    lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
+    known = {condition.type for condition in old.status.conditions[:]}
+    for index, condition in enumerate(status.conditions[:]):
+        if condition.type not in AGENT_CONDITIONS and condition.type not in known:
+            found.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
+    reported = set[str]()
+    for index, container in enumerate(status.containerStatuses[:]):
+        path = f"status.containerStatuses[{index}]"
+        found.unique(f"{path}.name", container.name, reported)
+        found.at_least(f"{path}.restartCount", container.restartCount, 0)
+        for number, port in enumerate(container.ports[:]):
+            if port.hostPort:
+                validate_port_number(found, f"{path}.ports[{number}].hostPort", port.hostPort)
+    ended = {each.name for each in old.status.containerStatuses[:] if each.state.HasField("terminated")}
+    if not ended:
+        return
+    ended &= _run_once(old.spec)
+    for index, container in enumerate(status.containerStatuses):
+        if container.name in ended and not container.state.HasField("terminated"):
+            found.forbidden(
+                f"status.containerStatuses[{index}].state",
+                "may not be transitioned to non-terminated state: the pod's restartPolicy is Never",
+            )
+
+
+def _addresses(found: Findings, status: core.PodStatus) -> None:
+    for field, first, listed in (
+        ("podIP", status.podIP, status.podIPs),
+        ("hostIP", status.hostIP, status.hostIPs),
+    ):
+        addresses = [each.ip for each in listed[:]]
+        if addresses in ([], [first]):
+            continue
+        for index, address in enumerate(addresses):
+            found.check(f"status.{field}s[{index}]", address, ip_problem)
+        if len(set(map(family_of, addresses))) < len(addresses):
+            found.invalid(f"status.{field}s", addresses, "may specify no more than one IP for each IP family")
+        if field == "hostIP" and addresses[0] != first:
+            found.invalid("status.hostIPs[0].ip", addresses[0], "must be equal to `hostIP`")
+
+
+def _run_once(spec: core.PodSpec) -> set[str]:
+    """The containers that are never restarted."""
+    containers = (*spec.initContainers, *spec.containers)
+    if any(rule.action == "RestartAllContainers" for c in containers for rule in c.restartPolicyRules):
+        return set()
+    return {
+        c.name
+        for c in spec.containers
+        if (c.restartPolicy or spec.restartPolicy) == "Never" and not c.restartPolicyRules
+    }

@@ -1,0 +1,160 @@
+"""Rules of updating pods."""
+
+from typing import Any
+
+from orchestra.objects.codec import to_json
+from orchestra.objects.copying import copy_field
+from orchestra.objects.pods.fencing import AT_MOST_ONE, is_fenced
+from orchestra.objects.validation.pod.known_annotations import validate_annotations_update
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
+from orchestra.pb import core
+
+_MUTABLE = (
+    "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,"
+    "`spec.tolerations` (only additions to existing tolerations),"
+    "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
+)
+_PATHS_MAX = 20
+
+
+def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
+    """Checks that only images, tolerations, deadlines and scheduling gates change.
+
+    A pod keeps the node that it is bound to.
+    """
+    _fencing(found, new, old)
+    if new.metadata.annotations != old.metadata.annotations:
+        validate_annotations_update(found.lenient, new.metadata.annotations, old.metadata.annotations)
+    if new.spec == old.spec:
+        return
+    # The new spec without the changes that are allowed. It has to equal the old one.
+    reverted = core.PodSpec()
+    reverted.CopyFrom(new.spec)
+    if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
+        found.immutable("spec.nodeName", new.spec.nodeName)
+    elif new.spec.nodeName != old.spec.nodeName:
+        found.lenient.forbidden("spec.nodeName", f"pod updates may not change fields other than {_MUTABLE}")
+    _carry(reverted, old.spec, "nodeName")
+    _deadline(found, new.spec, old.spec)
+    _carry(reverted, old.spec, "activeDeadlineSeconds")
+    if old.spec.terminationGracePeriodSeconds < 0 and new.spec.terminationGracePeriodSeconds == 1:
+        _carry(reverted, old.spec, "terminationGracePeriodSeconds")
+    _images(found, reverted, old.spec)
+    _tolerations(found, new.spec, old.spec)
+    reverted.ClearField("tolerations")
+    reverted.tolerations.extend(old.spec.tolerations)
+    gates = {gate.name for gate in old.spec.schedulingGates}
+    if all(gate.name in gates for gate in new.spec.schedulingGates):
+        reverted.ClearField("schedulingGates")
+        reverted.schedulingGates.extend(old.spec.schedulingGates)
+    else:
+        found.forbidden("spec.schedulingGates", "only deletion is allowed, but found new scheduling gates")
+        return
+    if gates:
+        _placement(found, reverted, old.spec)
+    if reverted == old.spec:
+        return
+    for path in changed_paths(to_json(reverted), to_json(old.spec), "spec")[:_PATHS_MAX]:
+        found.forbidden(path, f"pod updates may not change fields other than {_MUTABLE}")
+
+
+def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+    """While a pod has scheduling gates, the choice of its nodes may be narrowed. Reverts such changes."""
+    if any(reverted.nodeSelector.get(key) != value for key, value in old.nodeSelector.items()):
+        why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
+        found.invalid("spec.nodeSelector", dict(reverted.nodeSelector), why)
+    reverted.nodeSelector.clear()
+    reverted.nodeSelector.update(old.nodeSelector)
+    field = "requiredDuringSchedulingIgnoredDuringExecution"
+    path = f"spec.affinity.nodeAffinity.{field}.nodeSelectorTerms"
+    terms, before = (getattr(spec.affinity.nodeAffinity, field).nodeSelectorTerms for spec in (reverted, old))
+    if before and len(terms) != len(before):
+        found.invalid(
+            path, len(terms), "no additions/deletions to non-empty NodeSelectorTerms list are allowed"
+        )
+    for index, (term, known) in enumerate(zip(terms, before, strict=False)):
+        lists = ((term.matchExpressions, known.matchExpressions), (term.matchFields, known.matchFields))
+        # An empty term matches no node, so an addition to it would widen the choice.
+        if any(now[: len(was)] != was[:] for now, was in lists) or (term.ByteSize() and not known.ByteSize()):
+            found.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
+    copy_field("nodeAffinity", reverted.affinity, old.affinity)
+    if reverted.affinity == old.affinity:
+        copy_field("affinity", reverted, old)
+
+
+def _fencing(found: Findings, new: core.Pod, old: core.Pod) -> None:
+    """The agent reads the annotation when the pod starts, and the masters rely on what it has read."""
+    is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
+    if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
+        found.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
+
+
+def _carry(target: Any, source: Any, field: str) -> None:
+    if source.HasField(field):
+        setattr(target, field, getattr(source, field))
+    else:
+        target.ClearField(field)
+
+
+def _deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+    path = "spec.activeDeadlineSeconds"
+    if not old.HasField("activeDeadlineSeconds"):
+        return
+    if not new.HasField("activeDeadlineSeconds"):
+        found.invalid(path, None, "must not update from a positive integer to nil value")
+    elif new.activeDeadlineSeconds > old.activeDeadlineSeconds:
+        found.invalid(
+            path,
+            new.activeDeadlineSeconds,
+            f"must be less than or equal to previous value {old.activeDeadlineSeconds}",
+        )
+
+
+def _images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+    for field, changed, before in (
+        ("containers", reverted.containers, old.containers),
+        ("initContainers", reverted.initContainers, old.initContainers),
+    ):
+        if len(changed) != len(before):
+            found.forbidden(f"spec.{field}", "pod updates may not add or remove containers")
+            del changed[:]
+            changed.extend(before)
+            continue
+        for container, known in zip(changed, before, strict=True):
+            if container.name == known.name:
+                container.ClearField("image")
+                if known.HasField("image"):
+                    container.image = known.image
+                elif not known.HasField("imagePullPolicy"):
+                    # Defaulted when the image was added.
+                    container.ClearField("imagePullPolicy")
+
+
+def _tolerations(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
+    """Checks that no toleration is removed. tolerationSeconds may change."""
+
+    kept = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
+    alike = {(key, operator or "Equal", value, effect) for key, operator, value, effect in kept}
+    for each in old.tolerations:
+        if (each.key, each.operator, each.value, each.effect) not in kept:
+            is_alike = (each.key, each.operator or "Equal", each.value, each.effect) in alike
+            why = "existing toleration can not be modified except its tolerationSeconds"
+            (found.lenient if is_alike else found).forbidden("spec.tolerations", why)
+            return
+
+
+def changed_paths(new: Any, old: Any, path: str) -> list[str]:
+    """The innermost paths at which two JSON values differ."""
+    if isinstance(new, dict) and isinstance(old, dict):
+        paths: list[str] = []
+        for key in (*new, *(key for key in old if key not in new)):
+            paths.extend(changed_paths(new.get(key), old.get(key), f"{path}.{key}"))
+        return paths
+    if isinstance(new, list) and isinstance(old, list) and len(new) == len(old):
+        return [
+            changed
+            for index, (left, right) in enumerate(zip(new, old, strict=True))
+            for changed in changed_paths(left, right, f"{path}[{index}]")
+        ]
+    return [path] if new != old else []

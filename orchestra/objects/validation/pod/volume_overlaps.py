@@ -1,0 +1,68 @@
+"""Warns of files in one volume of a pod that hide each other, such as `conf` and `conf/app.ini`.
+
+`warnings.py` calls this for each volume. The texts are those of Kubernetes' pkg/api/pod/warnings.go.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from orchestra.base.errors import Violation
+from orchestra.objects.validation.violations import WholeSentence
+from orchestra.pb import core
+
+
+class _File(NamedTuple):
+    path: str
+    # In a projected volume, the source that provides the file. Otherwise "".
+    source: str = ""
+
+    def __str__(self) -> str:
+        return f'"{self.path}" ({self.source})' if self.source else f'"{self.path}"'
+
+
+def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
+    """Warns of each pair of files in which one path equals the other, or is a folder of the other."""
+    source = volume.volumeSource
+    for description, files in (
+        (f'ConfigMap "{source.configMap.localObjectReference.name}"', _files(source.configMap.items)),
+        (f'Secret "{source.secret.secretName}"', _files(source.secret.items)),
+        ("DownwardAPI", _files(source.downwardAPI.items)),
+        ("Projected", _projected_files(source.projected)),
+    ):
+        for later, earlier in _overlaps(files):
+            pair = f"{later} with {earlier}"
+            yield WholeSentence(path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}')
+
+
+def _files(items: Iterable[core.KeyToPath | core.DownwardAPIVolumeFile], source: str = "") -> Iterator[_File]:
+    return (_File(item.path.rstrip("/"), source) for item in items)
+
+
+def _projected_files(projected: core.ProjectedVolumeSource) -> Iterator[_File]:
+    for part in projected.sources:
+        yield from _files(part.configMap.items, f'ConfigMap "{part.configMap.localObjectReference.name}"')
+        yield from _files(part.secret.items, f'Secret "{part.secret.localObjectReference.name}"')
+        yield from _files(part.downwardAPI.items, "DownwardAPI")
+        yield _File(part.serviceAccountToken.path.rstrip("/"), "ServiceAccountToken")
+        bundle = part.clusterTrustBundle
+        yield _File(bundle.path.rstrip("/"), f'ClusterTrustBundle "{bundle.name or bundle.signerName}"')
+
+
+def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
+    """Yields the overlapping pairs, the later file first. It compares no files that do not overlap."""
+    numbered: defaultdict[str, list[tuple[int, _File]]] = defaultdict(list)
+    for number, file in enumerate(files):
+        if file.path:
+            numbered[f"{file.path}/"].append((number, file))
+    # In sorted order, a folder is directly followed by everything in it.
+    folders: list[str] = []
+    for path in sorted(numbered):
+        while folders and not path.startswith(folders[-1]):
+            folders.pop()
+        folders.append(path)
+        for one in numbered[path]:
+            for folder in folders:
+                for other in numbered[folder]:
+                    if folder != path or other < one:
+                        yield max(one, other)[1], min(one, other)[1]

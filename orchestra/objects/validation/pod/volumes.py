@@ -1,0 +1,172 @@
+"""Rules of a pod's volumes."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from orchestra.objects import names
+from orchestra.objects.validation.metadata import validate_label_selector, validate_template_metadata
+from orchestra.objects.validation.pod.containers import PULL_POLICIES
+from orchestra.objects.validation.pod.downward_api import validate_field, validate_resource
+from orchestra.objects.validation.storage import validate_claim_spec
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.volume_sources import validate_source
+from orchestra.objects.volumes import claim_name
+from orchestra.pb import core
+
+_MODE_MAX = 0o777
+# For each selection of trust bundles the leader reads all bundles of a signer.
+_SELECTIONS_MAX = 16
+_TOKEN_SECONDS_MIN = 600
+_TOKEN_SECONDS_MAX = 2**32
+_WITH_MODE = ("secret", "configMap", "downwardAPI", "projected")
+
+
+def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str, str]:
+    """Checks the volumes of a pod. Returns the type of each by its name, which mounts refer to."""
+    if not spec.volumes:
+        return {}
+    parts = (part for volume in spec.volumes for part in volume.volumeSource.projected.sources)
+    if sum(bool(part.clusterTrustBundle.signerName) for part in parts) > _SELECTIONS_MAX:
+        found.forbidden(
+            f"{path}.volumes", f"may select trust bundles by signer at most {_SELECTIONS_MAX} times"
+        )
+    mounted = {mount.name for each in (*spec.initContainers, *spec.containers) for mount in each.volumeMounts}
+    types: dict[str, str] = {}
+    for index, volume in enumerate(spec.volumes):
+        item_path = f"{path}.volumes[{index}]"
+        has_run = volume.name not in mounted
+        if found.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
+            found.duplicate(f"{item_path}.name", volume.name)
+        types[volume.name] = validate_source(found, volume.volumeSource, item_path, has_run=has_run)
+        for field, source in volume.volumeSource.ListFields():
+            _details(found, field.name, source, f"{item_path}.{field.name}")
+        iscsi = volume.volumeSource.iscsi
+        if iscsi.HasField("initiatorName") and len(f"{volume.name}:{iscsi.targetPortal}") > 64:
+            why = "NAME:TARGETPORTAL must have at most 64 characters if iscsi.initiatorName is specified"
+            found.lenient.invalid(f"{item_path}.name", volume.name, why)
+    return types
+
+
+def validate_ephemeral_claims(found: Findings, pod: core.Pod) -> None:
+    """Checks the names of the claims that are made for a pod's ephemeral volumes."""
+    made = {claim_name(pod, each) for each in pod.spec.volumes if each.volumeSource.HasField("ephemeral")}
+    for index, volume in enumerate(pod.spec.volumes if made else ()):
+        name = claim_name(pod, volume)
+        if volume.volumeSource.HasField("ephemeral"):
+            if len(name) > names.SUBDOMAIN_LENGTH_MAX:
+                why = f"together with the pod's name, it is too long for a claim's: {len(name)} characters"
+                found.invalid(f"spec.volumes[{index}].name", volume.name, why)
+        elif name in made:
+            why = "must not reference a PVC that gets created for an ephemeral volume"
+            found.lenient.invalid(f"spec.volumes[{index}].persistentVolumeClaim.claimName", name, why)
+
+
+def _details(found: Findings, name: str, source: Any, path: str) -> None:
+    """Checks the types of volume that only pods have."""
+    if name in _WITH_MODE:
+        _mode(found, source.defaultMode, f"{path}.defaultMode")
+    if name == "configMap" and not source.localObjectReference.name:
+        found.required(f"{path}.name")
+    if name in ("secret", "configMap"):
+        _keys(found, source.items, path)
+    elif name == "downwardAPI":
+        _pod_fields(found, source.items, path)
+    elif name == "projected":
+        _projected(found, source, path)
+    elif name == "image":
+        found.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
+    elif name == "emptyDir" and source.HasField("sizeLimit"):
+        found.quantity(f"{path}.sizeLimit", source.sizeLimit.string)
+    elif name == "ephemeral":
+        _claim_template(found, source, f"{path}.volumeClaimTemplate")
+
+
+def _claim_template(found: Findings, source: core.EphemeralVolumeSource, path: str) -> None:
+    """A pod waits for the claim of each ephemeral volume, so none with an invalid claim has ever run."""
+    if not source.HasField("volumeClaimTemplate"):
+        found.required(path)
+        return
+    validate_template_metadata(found.lenient, source.volumeClaimTemplate.metadata, f"{path}.metadata")
+    validate_claim_spec(found, source.volumeClaimTemplate.spec, f"{path}.spec")
+
+
+def _keys(found: Findings, items: Iterable[core.KeyToPath], path: str) -> None:
+    for index, item in enumerate(items):
+        item_path = f"{path}.items[{index}]"
+        if not item.key:
+            found.required(f"{item_path}.key")
+        _inner_path(found, item.path, f"{item_path}.path")
+        _mode(found, item.mode, f"{item_path}.mode")
+
+
+def _pod_fields(found: Findings, items: Iterable[core.DownwardAPIVolumeFile], path: str) -> None:
+    for index, file in enumerate(items):
+        item_path = f"{path}.items[{index}]"
+        _inner_path(found, file.path, f"{item_path}.path")
+        _mode(found, file.mode, f"{item_path}.mode")
+        if not file.HasField("fieldRef") and not file.HasField("resourceFieldRef"):
+            found.required(item_path, "one of fieldRef and resourceFieldRef is required")
+        elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
+            found.invalid(item_path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
+        elif file.HasField("fieldRef"):
+            validate_field(found, file.fieldRef, f"{item_path}.fieldRef", in_file=True)
+        else:
+            if not file.resourceFieldRef.containerName:
+                found.required(f"{item_path}.resourceFieldRef.containerName")
+            validate_resource(found, file.resourceFieldRef, f"{item_path}.resourceFieldRef")
+
+
+def _projected(found: Findings, source: core.ProjectedVolumeSource, path: str) -> None:
+    """Checks the sources of a projected volume, and that no two files have the same path."""
+    seen = set[str]()
+    for index, part in enumerate(source.sources):
+        item_path = f"{path}.sources[{index}]"
+        given = [field.name for field, _ in part.ListFields()]
+        for name in given[1:]:
+            found.forbidden(f"{item_path}.{name}", "may not specify more than 1 volume type per source")
+        for field, named in (("configMap", part.configMap), ("secret", part.secret)):
+            if part.HasField(field):  # type: ignore[arg-type]
+                if not named.localObjectReference.name:
+                    found.required(f"{item_path}.{field}.name")
+                _keys(found, named.items, f"{item_path}.{field}")
+        _pod_fields(found, part.downwardAPI.items, f"{item_path}.downwardAPI")
+        if part.HasField("clusterTrustBundle"):
+            _bundle(found, part.clusterTrustBundle, f"{item_path}.clusterTrustBundle")
+        keys = (*part.configMap.items, *part.secret.items)
+        files = [*(item.path for item in keys), *(item.path for item in part.downwardAPI.items)]
+        if part.HasField("clusterTrustBundle"):
+            files.append(part.clusterTrustBundle.path)
+            _inner_path(found, files[-1], f"{item_path}.clusterTrustBundle.path")
+        if part.HasField("serviceAccountToken"):
+            token = part.serviceAccountToken
+            at = f"{item_path}.serviceAccountToken"
+            _inner_path(found, token.path, f"{at}.path")
+            if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
+                why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"
+                found.lenient.invalid(f"{at}.expirationSeconds", token.expirationSeconds, why)
+        for wanted in files:
+            if wanted in seen:
+                found.invalid(item_path, wanted, "conflicting duplicate paths")
+            seen.add(wanted)
+
+
+def _bundle(found: Findings, wanted: core.ClusterTrustBundleProjection, path: str) -> None:
+    if not wanted.name:
+        found.check_required(f"{path}.signerName", wanted.signerName, names.signer_name, "unless name is set")
+        validate_label_selector(found, wanted.labelSelector, f"{path}.labelSelector")
+    elif wanted.signerName or wanted.HasField("labelSelector"):
+        found.forbidden(f"{path}.name", "may not be set together with signerName or labelSelector")
+    else:
+        found.check(f"{path}.name", wanted.name, names.path_segment)
+
+
+def _mode(found: Findings, mode: int, path: str) -> None:
+    if not 0 <= mode <= _MODE_MAX:
+        found.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive")
+
+
+def _inner_path(found: Findings, inner: str, path: str) -> None:
+    if not inner:
+        found.required(path)
+    elif found.check(path, inner, names.local_path) and inner.startswith(".."):
+        found.invalid(path, inner, "must not start with '..'")

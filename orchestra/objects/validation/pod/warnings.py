@@ -1,0 +1,238 @@
+"""Warnings about pod specs that are valid and do not work as their author may expect.
+
+Source: Kubernetes, pkg/api/pod/warnings.go.
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+
+from orchestra.base.errors import Violation
+from orchestra.objects.pods import restrictions
+from orchestra.objects.pods.capabilities import CAPABILITIES, capability
+from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_word
+from orchestra.objects.pods.token_volume import encoded_alike
+from orchestra.objects.quantity import parse_quantity
+from orchestra.objects.validation.addresses import ip_warnings
+from orchestra.objects.validation.deprecations import (
+    annotation_warnings,
+    node_label_warnings,
+    unavailable_volume,
+)
+from orchestra.objects.validation.pod.volume_overlaps import overlap_warnings
+from orchestra.objects.validation.violations import WholeSentence
+from orchestra.pb import core, meta
+
+_IN_BYTES = ("memory", "ephemeral-storage", "storage")
+_VOLUMES = (
+    "emptyDir",
+    "hostPath",
+    "configMap",
+    "secret",
+    "downwardAPI",
+    "projected",
+    "image",
+    "persistentVolumeClaim",
+    "ephemeral",
+    "nfs",
+)
+_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
+_MEDIA = ("", "Memory")
+_CACHED_BYTES_MAX = 16 << 10
+# A port is compared with this many earlier ones of the same number and protocol.
+_PORTS_COMPARED_MAX = 16
+
+
+def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
+    """The warnings about a pod, or a template at `path`, in the order of its fields."""
+    prefix = path and f"{path}."
+    yield from annotation_warnings(template, f"{prefix}metadata.annotations")
+    for key, fate in restrictions.ignored_annotations(template):
+        yield Violation(f"{prefix}metadata.annotations[{key}]", fate)
+    data = encoded_alike(template.spec)
+    if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
+        yield from _spec(template.spec, f"{prefix}spec")
+
+
+@lru_cache(maxsize=64)
+def _has_warnings(data: bytes) -> bool:
+    """Whether an encoded spec has any. The cache serves pods of one template, whose specs are equal."""
+    return any(_spec(core.PodSpec.FromString(data), ""))
+
+
+def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    for index, volume in enumerate(spec.volumes):
+        yield from _volume(volume, f"{path}.volumes[{index}]")
+    yield from _fractional_amounts(spec.overhead, f"{path}.overhead")
+    names = {container.name for container in (*spec.initContainers, *spec.containers)}
+    for field, containers in (("initContainers", spec.initContainers), ("containers", spec.containers)):
+        for index, container in enumerate(containers):
+            item_path = f"{path}.{field}[{index}]"
+            if container.image != container.image.strip():
+                yield Violation(
+                    f"{item_path}.image", "no pod can be created: it begins or ends with whitespace"
+                )
+            yield from _environment(container, item_path, names)
+            yield from fractional_bytes(container.resources, f"{item_path}.resources")
+            yield from _security(spec, container, item_path)
+    yield from _ports(spec, path)
+    yield from _placement(spec, path)
+    yield from _names(spec, path)
+    if spec.terminationGracePeriodSeconds < 0:
+        message = "must be >= 0; negative values are invalid and will be treated as 1"
+        yield Violation(f"{path}.terminationGracePeriodSeconds", message)
+    for field, fate in restrictions.ignored_in_pod(spec):
+        yield Violation(f"{path}.{field}", fate)
+
+
+def _ports(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    by_number: dict[tuple[int, str], list[tuple[str, core.ContainerPort]]] = {}
+    by_name: dict[str, str] = {}
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(getattr(spec, field)):
+            for number, port in enumerate(container.ports):
+                at = f"{path}.{field}[{index}].ports[{number}]"
+                protocol = port.protocol or "TCP"
+                if port.hostIP and not port.hostPort:
+                    numbers = f"HostPort:0 ContainerPort:{port.containerPort}"
+                    shown = f"{{Name:{port.name} {numbers} Protocol:{protocol} HostIP:{port.hostIP}}}"
+                    yield Violation(at, f"hostIP set without hostPort: {shown}")
+                earlier = by_number.setdefault((port.containerPort, protocol), [])
+                for other_path, other in earlier[:_PORTS_COMPARED_MAX]:
+                    if clash := _port_clash(port, other):
+                        yield Violation(at, f"{clash} port definition with {other_path}")
+                earlier.append((at, port))
+                first = by_name.setdefault(port.name, at)
+                if port.name and first != at:
+                    used = f"services and probes that select ports by name will use {first}"
+                    yield Violation(at, f'duplicate port name "{port.name}" with {first}, {used}')
+
+
+def _port_clash(port: core.ContainerPort, other: core.ContainerPort) -> str:
+    """Says how two ports with the same number and protocol clash, or returns "" if they do not."""
+    if port.hostIP == other.hostIP and port.hostPort == other.hostPort:
+        return "duplicate"
+    if not port.hostPort or not other.hostPort:
+        return "overlapping"
+    if port.hostPort == other.hostPort and not (port.hostIP and other.hostIP):
+        return "dangerously ambiguous"
+    return ""
+
+
+def _volume(volume: core.Volume, path: str) -> Iterator[Violation]:
+    source = volume.volumeSource
+    for field, _ in source.ListFields():
+        if field.name not in _VOLUMES:
+            yield unavailable_volume(path, field.name)
+    yield from overlap_warnings(volume, path)
+    claim = source.ephemeral.volumeClaimTemplate.spec
+    yield from fractional_bytes(claim.resources, f"{path}.ephemeral.volumeClaimTemplate.spec.resources")
+    if source.emptyDir.medium not in _MEDIA:
+        message = f'no node has the medium "{source.emptyDir.medium}": leave it out, or use Memory'
+        yield Violation(f"{path}.emptyDir.medium", message)
+    for index, part in enumerate(source.projected.sources):
+        if not part.ListFields():
+            yield WholeSentence(
+                f"{path}.projected.sources[{index}]",
+                f'volume "{volume.name}" (Projected) has no sources provided',
+            )
+        for field, _ in part.ListFields():
+            if field.name not in _PROJECTIONS:
+                item_path = f"{path}.projected.sources[{index}].{field.name}"
+                yield Violation(item_path, "no node provides this source: a pod that mounts it cannot start")
+
+
+def _environment(container: core.Container, path: str, names: set[str]) -> Iterator[Violation]:
+    seen = set[str]()
+    for index, variable in enumerate(container.env):
+        item_path = f"{path}.env[{index}]"
+        reference = f"$({variable.name})"
+        # A value that builds on the previous one is meant to hide it.
+        if variable.name in seen and (reference not in variable.value or reference == variable.value):
+            message = f'hides previous definition of "{variable.name}", which may be dropped when using apply'
+            yield Violation(item_path, message)
+        seen.add(variable.name)
+        named = variable.valueFrom.resourceFieldRef.containerName
+        if named and named not in names:
+            yield Violation(
+                f"{item_path}.valueFrom.resourceFieldRef.containerName", f'the pod has no container "{named}"'
+            )
+
+
+def fractional_bytes(
+    resources: core.ResourceRequirements | core.VolumeResourceRequirements, path: str
+) -> Iterator[Violation]:
+    """Warns of amounts such as `memory: 100m`, where 100M is meant."""
+    yield from _fractional_amounts(resources.limits, f"{path}.limits")
+    yield from _fractional_amounts(resources.requests, f"{path}.requests")
+
+
+def _fractional_amounts(amounts: Mapping[str, meta.Quantity], path: str) -> Iterator[Violation]:
+    for name in _IN_BYTES:
+        if name in amounts and parse_quantity(amounts[name].string).milli() % 1000:
+            message = f'fractional byte value "{amounts[name].string}" is invalid, must be an integer'
+            yield Violation(f"{path}[{name}]", message)
+
+
+def _security(spec: core.PodSpec, container: core.Container, path: str) -> Iterator[Violation]:
+    own = container.securityContext
+    shared = spec.securityContext
+    no_root = own.runAsNonRoot if own.HasField("runAsNonRoot") else shared.runAsNonRoot
+    context = own if own.HasField("runAsUser") else shared
+    if no_root and context.HasField("runAsUser") and context.runAsUser == 0:
+        message = "the container may not run as root, and runAsUser is 0: it cannot start"
+        yield Violation(f"{path}.securityContext", message)
+    effect = "it has no effect" if container.image else "the container cannot start"
+    for field, fate in restrictions.ignored_in_container(container):
+        yield Violation(f"{path}.{field}", fate)
+    for which, wanted in (("add", own.capabilities.add), ("drop", own.capabilities.drop)):
+        for index, name in enumerate(wanted):
+            if capability(name) not in (*CAPABILITIES, "ALL"):
+                item_path = f"{path}.securityContext.capabilities.{which}[{index}]"
+                yield Violation(item_path, f'unknown capability "{name}": {effect}')
+
+
+def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    yield from node_label_warnings(spec, path)
+    for term_path, term in _pod_selecting_terms(spec, path):
+        if not term.HasField("labelSelector"):
+            yield Violation(f"{term_path}.labelSelector", "a null labelSelector results in matching no pod")
+    if spec.os.name == "windows":
+        yield Violation(f"{path}.os.name", "every node runs Linux, and refuses the pod")
+
+
+def _pod_selecting_terms(
+    spec: core.PodSpec, path: str
+) -> Iterator[tuple[str, core.TopologySpreadConstraint | core.PodAffinityTerm]]:
+    for index, constraint in enumerate(spec.topologySpreadConstraints):
+        yield f"{path}.topologySpreadConstraints[{index}]", constraint
+    for field in ("podAffinity", "podAntiAffinity"):
+        affinity = getattr(spec.affinity, field)
+        at = f"{path}.affinity.{field}"
+        for index, term in enumerate(affinity.requiredDuringSchedulingIgnoredDuringExecution):
+            yield f"{at}.requiredDuringSchedulingIgnoredDuringExecution[{index}]", term
+        for index, weighted in enumerate(affinity.preferredDuringSchedulingIgnoredDuringExecution):
+            term_path = f"{at}.preferredDuringSchedulingIgnoredDuringExecution[{index}].podAffinityTerm"
+            yield term_path, weighted.podAffinityTerm
+
+
+def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
+        seen = set[str]()
+        for index, item in enumerate(getattr(spec, field)):
+            value = getattr(item, key)
+            at = f"{path}.{field}[{index}].{key}"
+            if not value:
+                yield Violation(at, f'invalid empty {key} ""')
+            if value in seen:
+                yield Violation(at, f'duplicate {key} "{value}"')
+            seen.add(value)
+    for index, alias in enumerate(spec.hostAliases):
+        yield from ip_warnings(alias.ip, f"{path}.hostAliases[{index}].ip")
+    for index, server in enumerate(spec.dnsConfig.nameservers):
+        yield from ip_warnings(server, f"{path}.dnsConfig.nameservers[{index}]")
+    for index, option in enumerate(spec.dnsConfig.options):
+        if option.name and not is_word(option.name + option.value):
+            yield Violation(f"{path}.dnsConfig.options[{index}]", "it is left out: use no blanks")
+    if spec.hostnameOverride and not is_hostname(spec.hostnameOverride):
+        message = f"this is no DNS name of at most {HOSTNAME_MAX} characters, and is ignored"
+        yield Violation(f"{path}.hostnameOverride", message)

@@ -1,0 +1,203 @@
+"""Rules of a Job's spec, which a CronJob's template has too, and of its updates."""
+
+import re
+
+from orchestra.objects import names
+from orchestra.objects.selectors import selector_from
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.pod.spec import validate_pod_template
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.workload.replicated import MISMATCH
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.indexes import Indexes
+from orchestra.objects.workloads.templates import comparable_pod, same_template
+from orchestra.pb import batch, core
+
+# These keep the lists of indexes in a status within the size of an object.
+_INDEXES_MAX = 100_000
+_FAILED_INDEXES_OF_MANY_MAX = 10_000
+_RULES_MAX = 20
+_EXIT_CODES_MAX = 255
+_HTTP_PATH = re.compile(r"[-A-Za-z0-9/._~%!$&'()*+,;=:]+")
+_COUNTS = (
+    "parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "backoffLimitPerIndex",
+    "maxFailedIndexes", "ttlSecondsAfterFinished",
+)  # fmt: skip
+_IMMUTABLE = (
+    "selector",
+    "completionMode",
+    "podFailurePolicy",
+    "backoffLimitPerIndex",
+    "managedBy",
+    "successPolicy",
+)
+
+
+def validate_job_spec(found: Findings, spec: batch.JobSpec, path: str) -> None:
+    """Checks everything but the selector."""
+    for field in _COUNTS:
+        found.at_least(f"{path}.{field}", getattr(spec, field), 0)
+    found.choice(path, spec, "completionMode", ("NonIndexed", "Indexed"))
+    policies = ("Failed",) if spec.HasField("podFailurePolicy") else ("Failed", "TerminatingOrFailed")
+    found.choice(path, spec, "podReplacementPolicy", policies)
+    found.optional(path, spec, "managedBy", _manager_problem)
+    if len(spec.managedBy) > names.LABEL_LENGTH_MAX:
+        found.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
+    _template(found, spec, f"{path}.template")
+    _indexed(found, spec, path)
+    found.at_most(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
+    for index, rule in enumerate(spec.podFailurePolicy.rules):
+        _failure_rule(found, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
+
+
+def _manager_problem(text: str) -> str | None:
+    domain, _, rest = text.partition("/")
+    is_valid = _HTTP_PATH.fullmatch(rest) and not names.dns_subdomain(domain)
+    return None if is_valid else "must be a domain and a name: example.com/queue"
+
+
+def _template(found: Findings, spec: batch.JobSpec, path: str) -> None:
+    if not spec.HasField("template"):
+        found.required(path)
+        return
+    validate_pod_template(found, spec.template, path)
+    policy = spec.template.spec.restartPolicy
+    if policy == "Always":
+        found.required(f"{path}.spec.restartPolicy", 'the pods of a job need "OnFailure" or "Never"')
+    if policy == "OnFailure" and spec.HasField("podFailurePolicy"):
+        found.invalid(f"{path}.spec.restartPolicy", policy, 'must be "Never" with podFailurePolicy')
+
+
+def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
+    if not jobs.is_indexed(spec):
+        for field in ("backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"):
+            if spec.HasField(field):
+                found.invalid(f"{path}.{field}", getattr(spec, field), "requires completionMode: Indexed")
+        return
+    if not spec.HasField("completions"):
+        found.required(f"{path}.completions", "when completionMode is Indexed")
+    if spec.parallelism > _INDEXES_MAX:
+        found.invalid(f"{path}.parallelism", spec.parallelism, f"must be at most {_INDEXES_MAX} with indexes")
+    many = spec.completions > _INDEXES_MAX
+    if many and spec.HasField("backoffLimitPerIndex"):
+        found.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _FAILED_INDEXES_OF_MANY_MAX)
+    if spec.HasField("maxFailedIndexes"):
+        most = _FAILED_INDEXES_OF_MANY_MAX if many else spec.completions
+        if spec.maxFailedIndexes > most:
+            detail = f"must be at most {most} with {spec.completions} completions"
+            found.invalid(f"{path}.maxFailedIndexes", spec.maxFailedIndexes, detail)
+        if not spec.HasField("backoffLimitPerIndex"):
+            found.required(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is set")
+    elif many and spec.HasField("backoffLimitPerIndex"):
+        found.required(f"{path}.maxFailedIndexes", f"with more than {_INDEXES_MAX} completions")
+    if spec.HasField("successPolicy") and not spec.successPolicy.rules:
+        found.required(f"{path}.successPolicy.rules")
+    found.at_most(f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
+    for index, rule in enumerate(spec.successPolicy.rules):
+        _success_rule(found, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
+
+
+def _parsed(found: Findings, path: str, text: str) -> Indexes:
+    try:
+        return Indexes.parse(text)
+    except ValueError as problem:
+        found.invalid(path, text, str(problem))
+        return Indexes()
+
+
+def _success_rule(found: Findings, rule: batch.SuccessPolicyRule, completions: int, path: str) -> None:
+    if not rule.succeededIndexes and not rule.HasField("succeededCount"):
+        found.required(path, "succeededIndexes, succeededCount or both")
+    named = _parsed(found, f"{path}.succeededIndexes", rule.succeededIndexes)
+    if len(named.below(completions)) < len(named):
+        found.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
+    most = len(named) or completions
+    if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
+        found.lenient.invalid(
+            f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index"
+        )
+    if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= most:
+        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {most}")
+
+
+def _failure_rule(found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str) -> None:
+    found.one_of(f"{path}.action", rule.action, ("Count", "FailIndex", "FailJob", "Ignore"), optional=False)
+    if rule.action == "FailIndex" and not spec.HasField("backoffLimitPerIndex"):
+        found.invalid(f"{path}.action", rule.action, "requires backoffLimitPerIndex")
+    if rule.HasField("onExitCodes") == bool(rule.onPodConditions):
+        found.invalid(path, rule, "must have exactly one of onExitCodes and onPodConditions")
+    if rule.HasField("onExitCodes"):
+        _exit_codes(found, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
+    found.at_most(f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
+    for index, pattern in enumerate(rule.onPodConditions):
+        found.check(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
+        found.one_of(f"{path}.onPodConditions[{index}].status", pattern.status, ("True", "False", "Unknown"))
+
+
+def _exit_codes(
+    found: Findings, pod: core.PodSpec, codes: batch.PodFailurePolicyOnExitCodesRequirement, path: str
+) -> None:
+    found.one_of(f"{path}.operator", codes.operator, ("In", "NotIn"), optional=False)
+    known = [each.name for each in (*pod.containers, *pod.initContainers)]
+    why = "must be one of the container or initContainer names in the pod template"
+    found.optional(path, codes, "containerName", lambda name: None if name in known else why)
+    if not codes.values:
+        found.invalid(f"{path}.values", [], "at least one value is required")
+    elif sorted(codes.values) != list(codes.values):
+        found.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
+    found.at_most(f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
+    seen: set[int] = set()
+    for index, code in enumerate(codes.values):
+        found.unique(f"{path}.values[{index}]", code, seen)
+        if code == 0 and codes.operator == "In":
+            found.invalid(f"{path}.values[{index}]", code, "exit code 0 is no failure")
+
+
+def validate_job_selector(found: Findings, job: batch.Job) -> None:
+    """Checks that the selector matches the template, and without manualSelector no other Job's pods."""
+    selector = job.spec.selector
+    labels = dict(job.spec.template.metadata.labels)
+    before = len(found.violations)
+    validate_label_selector(found, selector, "spec.selector")
+    if len(found.violations) > before:
+        return
+    if job.spec.manualSelector:
+        if not job.spec.HasField("selector"):
+            found.required("spec.selector", "when manualSelector is true")
+    elif not selector_from(selector).matches(jobs.generated_labels(job)):
+        found.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
+        return
+    if not selector_from(selector).matches(labels):
+        found.invalid("spec.template.metadata.labels", labels, MISMATCH)
+
+
+def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None:
+    """Checks that what the pods do, and how they are counted, stays as it is."""
+    now, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
+    for field in _IMMUTABLE:
+        if now.get(field) != before.get(field):
+            found.immutable(f"spec.{field}", now.get(field))
+    if now.get("completions") != before.get("completions"):
+        if not jobs.is_indexed(new.spec) or jobs.end_of(old):
+            found.immutable("spec.completions", new.spec.completions)
+        elif new.spec.completions != new.spec.parallelism:
+            found.invalid(
+                "spec.completions",
+                new.spec.completions,
+                "can only change together with parallelism, to the same value",
+            )
+    resting = old.spec.suspend and not old.status.active
+    if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
+        return
+    if not (resting and _work(new) == _work(old)):
+        found.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
+
+
+def _work(job: batch.Job) -> core.PodSpec:
+    """The pods' spec without their placement and size, which a queue may set while the Job is suspended."""
+    spec = comparable_pod(job.spec.template).spec
+    for field in ("affinity", "nodeSelector", "tolerations", "schedulingGates"):
+        spec.ClearField(field)
+    for container in (*spec.containers, *spec.initContainers):
+        container.ClearField("resources")
+    return spec

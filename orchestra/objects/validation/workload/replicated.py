@@ -1,0 +1,112 @@
+"""Rules that ReplicationControllers, ReplicaSets and Deployments share."""
+
+from typing import Literal, Protocol
+
+from orchestra.objects import intstr
+from orchestra.objects.selectors import selector_from
+from orchestra.objects.validation.metadata import is_empty_selector, validate_label_selector
+from orchestra.objects.validation.pod.spec import validate_pod_template
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import apps, core, meta
+
+MISMATCH = "`selector` does not match template `labels`"
+
+
+class TemplateSpec(Protocol):
+    """The spec of a kind that selects pods and creates them from a template."""
+
+    @property
+    def selector(self) -> meta.LabelSelector: ...
+    @property
+    def template(self) -> core.PodTemplateSpec: ...
+    def HasField(self, field: Literal["selector", "template"], /) -> bool: ...
+
+
+_Spec = core.ReplicationControllerSpec | apps.ReplicaSetSpec | apps.DeploymentSpec | apps.StatefulSetSpec
+_Status = (
+    core.ReplicationControllerStatus | apps.ReplicaSetStatus | apps.DeploymentStatus | apps.StatefulSetStatus
+)
+
+
+def validate_template_and_selector(found: Findings, spec: TemplateSpec) -> None:
+    """Checks the template, and that the selector matches its labels."""
+    if spec.HasField("template"):
+        validate_template(found, spec.template)
+        _selector(found, spec)
+    else:
+        found.required("spec.template")
+
+
+def _selector(found: Findings, spec: TemplateSpec) -> None:
+    selector = spec.selector
+    template = spec.template
+    why = "an empty selector is not allowed: set matchLabels"
+    if not spec.HasField("selector"):
+        found.required("spec.selector", why)
+        return
+    if is_empty_selector(selector):
+        found.invalid("spec.selector", selector, why)
+        return
+    before = len(found.violations)
+    validate_label_selector(found, selector, "spec.selector")
+    labels = dict(template.metadata.labels)
+    if len(found.violations) == before and not selector_from(selector).matches(labels):
+        found.invalid("spec.template.metadata.labels", labels, MISMATCH)
+
+
+def validate_template(found: Findings, template: core.PodTemplateSpec) -> None:
+    """Checks the template of pods that are kept running."""
+    validate_pod_template(found, template, "spec.template")
+    policy = template.spec.restartPolicy
+    if policy in ("OnFailure", "Never"):
+        found.not_supported("spec.template.spec.restartPolicy", policy, ("Always",))
+    if template.spec.HasField("activeDeadlineSeconds"):
+        found.forbidden(
+            "spec.template.spec.activeDeadlineSeconds",
+            "not allowed in a template of pods that are kept running",
+        )
+
+
+def validate_replicas(found: Findings, spec: _Spec) -> None:
+    """Checks replicas and minReadySeconds."""
+    found.at_least("spec.replicas", spec.replicas, 0)
+    found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
+
+
+def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
+    """Checks that no count of a status is negative, and that available <= ready <= all replicas."""
+    negative = [field.name for field, value in status.ListFields() if isinstance(value, int) and value < 0]
+    for name in negative:
+        found.at_least(f"status.{name}", getattr(status, name), 0)
+    if negative:
+        return
+    for name in ("fullyLabeledReplicas", "updatedReplicas", "currentReplicas"):
+        if (count := getattr(status, name, 0)) > status.replicas:
+            found.lenient.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
+    validate_collisions(found, status, old)
+    if status.readyReplicas > status.replicas:
+        found.invalid("status.readyReplicas", status.readyReplicas, "cannot be greater than status.replicas")
+    if status.availableReplicas > status.readyReplicas:
+        found.invalid(
+            "status.availableReplicas",
+            status.availableReplicas,
+            "cannot be greater than status.readyReplicas",
+        )
+
+
+def validate_collisions(found: Findings, status: object, old: object) -> None:
+    """Checks that collisionCount, where a status has one, does not fall."""
+    if (count := getattr(status, "collisionCount", 0)) < getattr(old, "collisionCount", 0):
+        found.lenient.invalid("status.collisionCount", count, "cannot be decremented")
+
+
+def validate_share(found: Findings, share: meta.IntOrString, path: str) -> int | None:
+    """The number or the percentage, None if it is neither."""
+    if not intstr.is_string(share):
+        return share.intVal if found.at_least(path, share.intVal, 0) else None
+    percent = intstr.percent(share)
+    if percent is None:
+        found.invalid(
+            path, share.strVal, "a valid percent string must be a whole number followed by '%' (e.g. '25%')"
+        )
+    return percent

@@ -1,0 +1,93 @@
+"""Rules of the annotations by which a workload sleeps, and warnings where they cannot work."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from orchestra.base.errors import Violation
+from orchestra.base.lazy_patterns import lazy_pattern
+from orchestra.base.units import NS_PER_MS
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    SERVICE,
+    STATEFUL_SET,
+    UntypedObject,
+    kind_of,
+)
+from orchestra.objects.times import parse_duration_ns
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
+from orchestra.pb import core
+
+SLEEPING_KINDS: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
+_IDLE_NS_MIN: Final = 10 * NS_PER_MS
+_DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
+_WHERE: Final = "put it into metadata.annotations of"
+_WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
+
+
+def parse_idle_ns(text: str) -> int:
+    """Parses an idle time: a duration as Go writes it, which may begin with days. Raises: ValueError."""
+    if (found := _DAYS.fullmatch(text)) is None:
+        return parse_duration_ns(text)
+    return parse_duration_ns(f"{int(found[1]) * 24}h{found[2]}")
+
+
+def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
+    """Checks the annotations of a workload that can sleep."""
+    annotations = obj.metadata.annotations
+    if ASLEEP in annotations and not replicas_in(annotations[ASLEEP]):
+        why = "must be the number of replicas with which the workload wakes"
+        found.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
+    if SLEEP_AFTER not in annotations:
+        return
+    path = f"metadata.annotations[{SLEEP_AFTER}]"
+    text = annotations[SLEEP_AFTER]
+    try:
+        if parse_idle_ns(text) < _IDLE_NS_MIN:
+            found.invalid(path, text, "must be at least 10ms; remove the annotation to keep the pods running")
+    except ValueError:
+        found.invalid(path, text, "must be a duration in the units ms, s, m, h and d, such as 10m or 1h30m")
+    if kind_of(obj) is STATEFUL_SET and obj.spec.persistentVolumeClaimRetentionPolicy.whenScaled == "Delete":
+        policy = "spec.persistentVolumeClaimRetentionPolicy.whenScaled"
+        found.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
+
+
+def sleeping_warnings(
+    obj: UntypedObject, template: core.PodTemplateSpec | None = None
+) -> Iterator[Violation]:
+    """Warns of an idle time that is misspelt, or stands where it has no effect."""
+    kind = kind_of(obj)
+    if kind in SLEEPING_KINDS:
+        target = f"the {kind.kind} itself"
+    else:
+        target = "the workload behind the Service" if kind is SERVICE else _WORKLOADS
+    misplaced = f"it has no effect here: {_WHERE} {target}"
+    for key in _meant(obj.metadata.annotations):
+        if kind not in SLEEPING_KINDS:
+            yield Violation(f"metadata.annotations[{key}]", misplaced)
+        elif key != SLEEP_AFTER:
+            yield Violation(
+                f"metadata.annotations[{key}]", f'it has no effect: did you mean "{SLEEP_AFTER}"?'
+            )
+    for key in _meant(obj.metadata.labels):
+        yield Violation(f"metadata.labels[{key}]", misplaced)
+    if template is not None:
+        for field in ("annotations", "labels"):
+            for key in _meant(getattr(template.metadata, field)):
+                yield Violation(f"spec.template.metadata.{field}[{key}]", misplaced)
+
+
+def _meant(keys: Mapping[str, str]) -> list[str]:
+    """The keys that are SLEEP_AFTER or an attempt at it."""
+    found = []
+    for key in keys:
+        domain, _, name = key.lower().rpartition("/")
+        if name.startswith("sl") and (not domain or domain.startswith("orch")):
+            from difflib import SequenceMatcher
+
+            is_near = SequenceMatcher(None, name[:64], "sleep-after").ratio() >= 0.8
+            if is_near or (domain and name.startswith("sleep")):
+                found.append(key)
+    return sorted(found)

@@ -1,0 +1,60 @@
+"""Rules of StatefulSets."""
+
+from orchestra.objects import intstr, names
+from orchestra.objects.copying import copy_field
+from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
+from orchestra.objects.validation.storage import validate_claim_spec
+from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.workload.replicated import validate_replicas, validate_template_and_selector
+from orchestra.objects.workloads.stateful_sets import add_claims
+from orchestra.pb import apps
+
+
+def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
+    """Checks the spec."""
+    spec = obj.spec
+    _templates(found, spec)
+    fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
+    path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
+    found.one_of(path, fencing, ("true", PINNED, "false"), optional=False)
+    validate_replicas(found, spec)
+    found.at_least("spec.ordinals.start", spec.ordinals.start, 0)
+    found.one_of("spec.podManagementPolicy", spec.podManagementPolicy, ("OrderedReady", "Parallel"))
+    if spec.serviceName:
+        found.check("spec.serviceName", spec.serviceName, names.dns_label)
+    for when in ("whenDeleted", "whenScaled"):
+        policy = getattr(spec.persistentVolumeClaimRetentionPolicy, when)
+        found.one_of(f"spec.persistentVolumeClaimRetentionPolicy.{when}", policy, ("Retain", "Delete"))
+    _update_strategy(found, spec.updateStrategy)
+
+
+def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
+    """Checks the claim templates, and the pod template with their volumes added, since it mounts them."""
+    whole = apps.StatefulSetSpec(template=spec.template)
+    copy_field("selector", whole, spec)
+    # The controller sets both.
+    whole.template.spec.ClearField("hostname")
+    whole.template.spec.ClearField("subdomain")
+    for index, claim in enumerate(spec.volumeClaimTemplates):
+        path = f"spec.volumeClaimTemplates[{index}]"
+        if found.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
+            add_claims(whole.template.spec, [claim], "0")
+        validate_claim_spec(found, claim.spec, f"{path}.spec")
+    validate_template_and_selector(found, whole)
+
+
+def _update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) -> None:
+    found.one_of("spec.updateStrategy.type", strategy.type, ("RollingUpdate", "OnDelete"))
+    if not strategy.HasField("rollingUpdate"):
+        return
+    path = "spec.updateStrategy.rollingUpdate"
+    if strategy.type != "RollingUpdate":
+        found.forbidden(path, "only allowed when `type` is 'RollingUpdate'")
+        return
+    found.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
+    share = strategy.rollingUpdate.maxUnavailable
+    if intstr.is_string(share):
+        if not 1 <= (intstr.percent(share) or 0) <= 100:
+            found.invalid(f"{path}.maxUnavailable", share.strVal, "must be a number, or from 1% to 100%")
+    elif strategy.rollingUpdate.HasField("maxUnavailable"):
+        found.at_least(f"{path}.maxUnavailable", share.intVal, 1)
