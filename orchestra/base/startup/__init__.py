@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Makes Orchestra's programs start faster, by cheaper or deferred imports and fewer garbage collections."""

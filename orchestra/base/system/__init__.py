@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Helpers for the local machine: its files, disks, sockets and programs, and differences between systems."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The methods of `orchestra.client.Client`, grouped by subject. Each module has one base class of Client."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The texts that `orchestra explain` and the OpenAPI documents show for the fields of a pod."""

@@ -1,1 +1,4 @@
-"""TODO: say what this package is for."""
+"""The decisions of the admission plugins for pods, as pure functions.
+
+The plugins in `orchestra.store.objects` read the objects that a decision needs, and call these functions.
+"""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Validates the workloads (Deployments, ReplicaSets, StatefulSets, Jobs) and the settings that scale them."""
