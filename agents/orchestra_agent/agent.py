@@ -121,7 +121,7 @@ class Agent:
                 if settings.metrics_listen:
                     parts.supervisor.start("metrics", self._serve_metrics, restart=False)
                 self.ready.set()
-                notify.ready(f"node {settings.name}")
+                notify.report_ready(f"node {settings.name}")
                 parts.memory.schedule()
                 log.info("agent started", name=settings.name, runtime=runtime.isolation)
                 try:
@@ -207,7 +207,7 @@ class Agent:
         try:
             await first_of(
                 stop.wait(),
-                self.parts.supervisor.failed(),
+                self.parts.supervisor.wait_for_failure(),
                 self.parts.identity.fail_if_refused(has_pods=has_pods),
             )
         except SupervisedFailure as error:

@@ -65,7 +65,7 @@ class AgentShutdown:
         began = loop.time()
         critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
-        notify.needs_time(seconds + critical_s)
+        notify.extend_stop_timeout(seconds + critical_s)
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
         await node_shutdown.wait_for_last_copies(

@@ -45,12 +45,12 @@ _BLOCKS_PER_CONNECTION: Final = 400
 _BLOCKS_PER_TASK: Final = 100
 
 
-class Collector:
+class CycleCollector:
     """Takes over the process's collections during a `with` block."""
 
     def __init__(self) -> None:
         # Returns how many records the process holds for good reason, such as the keys of a store.
-        self.records: Callable[[], int] = lambda: 0
+        self.count_records: Callable[[], int] = lambda: 0
         self.full_passes = 0
         self._loop = asyncio.get_running_loop()
         self._thresholds = gc.get_threshold()
@@ -111,7 +111,7 @@ class Collector:
 
     def _explained(self) -> int:
         sessions = self._connections * _BLOCKS_PER_CONNECTION + self._tasks * _BLOCKS_PER_TASK
-        return self.records() * _BLOCKS_PER_RECORD + sessions
+        return self.count_records() * _BLOCKS_PER_RECORD + sessions
 
     def _allowed(self) -> float:
         expected = self._blocks + max(self._explained() - self._explained_then, 0)

@@ -5,8 +5,8 @@ from types import TracebackType
 from typing import Any
 
 
-class Deadlines:
-    """`with deadlines.one():` cancels its block after `seconds`, and raises TimeoutError from it."""
+class SharedTimeout:
+    """`with deadlines.start():` cancels its block after `seconds`, and raises TimeoutError from it."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -15,7 +15,7 @@ class Deadlines:
         # The loop on which the timer is set; None while it is not.
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    def one(self) -> "_Block":
+    def start(self) -> "_Block":
         """Begins a time limit for the running task. Enter the result at once."""
         loop = asyncio.get_running_loop()
         block = _Block(self._open, asyncio.current_task(loop))

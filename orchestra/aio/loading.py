@@ -7,7 +7,7 @@ from typing import Any, Final
 _loaded: Final[dict[str, Any]] = {}
 
 
-async def load(name: str) -> Any:
+async def import_in_thread(name: str) -> Any:
     """Imports a module in a thread, and returns it.
 
     On the event loop, the import would keep a leader silent for longer than its followers allow.

@@ -37,7 +37,7 @@ def attach(loop: asyncio.AbstractEventLoop) -> None:
         _feed(loop, int(period_us) / 1e6 / _FEEDS_PER_PERIOD)
 
 
-def ready(status: str) -> None:
+def report_ready(status: str) -> None:
     """Reports that this process is ready: it has done everything that needs no other machine.
 
     The machine's boot waits for this.
@@ -46,7 +46,7 @@ def ready(status: str) -> None:
     _send("")
 
 
-def needs_time(seconds: float) -> None:
+def extend_stop_timeout(seconds: float) -> None:
     """Asks the manager, while stopping, to allow `seconds` and a little more for the exit."""
     _Manager.state = ""
     _send(f"EXTEND_TIMEOUT_USEC={int((seconds + _EXIT_SECONDS) * 1e6)}\n")

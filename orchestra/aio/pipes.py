@@ -5,7 +5,7 @@ from collections import deque
 from typing import Final
 
 # The most that one message to an agent carries, and that a Pipe holds before its writer waits.
-PIECE_BYTES: Final = 256 << 10
+PIPE_CHUNK_BYTES: Final = 256 << 10
 
 
 class Pipe:
@@ -18,11 +18,11 @@ class Pipe:
 
     @property
     def is_full(self) -> bool:
-        """Whether a writer has to wait for `room`."""
-        return len(self._buffer) >= PIECE_BYTES
+        """Whether a writer has to wait for `wait_for_room`."""
+        return len(self._buffer) >= PIPE_CHUNK_BYTES
 
     @property
-    def is_quiet(self) -> bool:
+    def read_would_block(self) -> bool:
         """Whether a reader would have to wait."""
         return not self._buffer and not self._has_ended
 
@@ -32,7 +32,7 @@ class Pipe:
             self._buffer += data
             self._wake()
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Waits until the reader has caught up."""
         while self.is_full:
             await self._change()
@@ -51,8 +51,8 @@ class Pipe:
         """Returns the next bytes, and b"" at the end."""
         while not self._buffer and not self._has_ended:
             await self._change()
-        data = bytes(self._buffer[:PIECE_BYTES])
-        del self._buffer[:PIECE_BYTES]
+        data = bytes(self._buffer[:PIPE_CHUNK_BYTES])
+        del self._buffer[:PIPE_CHUNK_BYTES]
         self._wake()
         return data
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 
 # The names that wheels for these minor versions of glibc 2 had before PEP 600.
-LEGACY_SYSTEMS = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
+LEGACY_MANYLINUX_TAGS = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 # pip's --platform chooses the wheels, but pip still evaluates markers for its own machine, and has no option
 # for them. On Windows it would leave out what only Linux needs, and fail for what only Windows has.
 _PIP_FOR_ANOTHER = """
@@ -22,7 +22,7 @@ runpy.run_module("pip", run_name="__main__", alter_sys=True)
 """
 
 
-async def python(*words: str, cwd: Path | None = None) -> str:
+async def run_python(*words: str, cwd: Path | None = None) -> str:
     """Runs Python with these arguments, and returns "" on success or else the end of its output.
 
     Cancelling kills the program.
@@ -61,19 +61,19 @@ def linux_markers(machine: str, version: str) -> dict[str, str]:
     }
 
 
-def wheel_systems(machine: str, libc: str, version: tuple[int, ...]) -> list[str]:
+def wheel_platform_tags(machine: str, libc: str, version: tuple[int, ...]) -> list[str]:
     """Returns the platform tags of the wheels that run on a processor with glibc or musl, the best first."""
     major, newest = version
     family = "musllinux" if libc == "musl" else "manylinux"
     names = []
     for minor in range(newest, -1, -1):
         names.append(f"{family}_{major}_{minor}")
-        if family == "manylinux" and minor in LEGACY_SYSTEMS:
-            names.append(LEGACY_SYSTEMS[minor])
+        if family == "manylinux" and minor in LEGACY_MANYLINUX_TAGS:
+            names.append(LEGACY_MANYLINUX_TAGS[minor])
     return [f"{name}_{machine}" for name in (*names, "linux")]
 
 
-async def pip(
+async def run_pip(
     verb: str, *words: str, needed_by: str, cwd: Path | None = None, markers: Mapping[str, str] | None = None
 ) -> str:
     """Runs a pip command, and returns "" on success or else the end of its output.
@@ -86,4 +86,4 @@ async def pip(
         raise OrchestraError(f"{needed_by} needs pip: run `{sys.executable} -m ensurepip`")
     quiet = "--quiet", "--no-input", "--disable-pip-version-check"
     start = ("-c", _PIP_FOR_ANOTHER, json.dumps(markers)) if markers else ("-m", "pip")
-    return await python(*start, verb, *quiet, *words, cwd=cwd)
+    return await run_python(*start, verb, *quiet, *words, cwd=cwd)

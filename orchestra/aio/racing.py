@@ -14,7 +14,7 @@ T = TypeVar("T")
 STAGGER_SECONDS: Final = 0.25
 
 
-async def first_to_work(
+async def first_to_succeed(
     attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]],
     failures: tuple[type[BaseException], ...],
     discard: Callable[[T], Awaitable[None]] | None = None,

@@ -26,7 +26,7 @@ SLICE_STEPS: Final = 64
 # How many waiting tasks wake in one turn. Those for which the allowance does not suffice stay first in line.
 _WAKE_AT_ONCE: Final = 32
 # Caches are behind once their allowance has run out in so many turns in a row.
-BEHIND_TURNS: Final = 20
+BEHIND_ITERATIONS: Final = 20
 
 
 class _Allowance:
@@ -53,7 +53,7 @@ class _Allowance:
             self._ends = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
             self.renew_soon()
             return True
-        if self._caches is not None and self._caches.exhausted_iterations >= BEHIND_TURNS:
+        if self._caches is not None and self._caches.exhausted_iterations >= BEHIND_ITERATIONS:
             return False
         return time.monotonic() < self._ends if self.is_timed else self._steps <= SLICE_STEPS
 
@@ -87,18 +87,18 @@ def _of_loop() -> tuple[_Allowance, ...]:
     return found
 
 
-def slice_by_time() -> None:
+def use_timed_budgets() -> None:
     """Measures the allowances of this loop in SLICE_SECONDS from now on. A daemon calls it at its start."""
     for allowance in _of_loop():
         allowance.is_timed = True
 
 
-async def yield_if_due(*, for_cache: bool = False, for_answer: bool = False) -> None:
+async def yield_if_due(*, for_cache: bool = False, for_response: bool = False) -> None:
     """Returns when the caller may take a small step, which is at once while this turn has room for it.
 
     Long answers to calls have an allowance of their own, so that they do not wait in line with controllers.
     """
-    allowance = _of_loop()[2 if for_answer else for_cache]
+    allowance = _of_loop()[2 if for_response else for_cache]
     line: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = allowance.waiting
     while not allowance.take_step():
         waiter = asyncio.get_running_loop().create_future()
@@ -107,19 +107,19 @@ async def yield_if_due(*, for_cache: bool = False, for_answer: bool = False) -> 
         line = allowance.woken
 
 
-def is_bulk_waiting() -> bool:
+def is_bulk_work_waiting() -> bool:
     """Whether the last turn had too little room for the bulk work of controllers and their like."""
     return _of_loop()[0].exhausted_iterations > 0
 
 
-async def sliced(items: Iterable[T]) -> AsyncIterator[T]:
+async def iterate_time_sliced(items: Iterable[T]) -> AsyncIterator[T]:
     """Yields the items, and calls `yield_if_due` before each. Pass a copy of a collection that may change."""
     for item in items:
         await yield_if_due()
         yield item
 
 
-async def in_slices(steps: Steps[T]) -> T:
+async def run_time_sliced(steps: Steps[T]) -> T:
     """Runs a computation, calls `yield_if_due` wherever it yields, and returns its result."""
     while True:
         try:

@@ -155,7 +155,7 @@ class Supervisor:
             self._failure = asyncio.get_running_loop().create_future()
         return self._failure
 
-    async def failed(self) -> None:
+    async def wait_for_failure(self) -> None:
         """Waits for the crash of a task started with restart=False.
 
         Raises: SupervisedFailure, with the cause chained.

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 log = get_logger("loop")
 
 THRESHOLD_VARIABLE: Final = "ORCHESTRA_LONG_TURN_MS"
-BUCKETS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
+BUCKET_BOUNDS_SECONDS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 _THRESHOLD_MS: Final = 250
 _BUSY_SECONDS: Final = 0.002
 _IDLE_SECONDS: Final = 0.1
@@ -50,17 +50,17 @@ class Durations:
 
     def __init__(self) -> None:
         # The last count is that of durations above all buckets.
-        self.counts = [0] * (len(BUCKETS) + 1)
+        self.counts = [0] * (len(BUCKET_BOUNDS_SECONDS) + 1)
         self.total = self.longest = 0.0
 
     def add(self, seconds: float) -> None:
         """Counts one duration."""
-        self.counts[bisect_left(BUCKETS, seconds)] += 1
+        self.counts[bisect_left(BUCKET_BOUNDS_SECONDS, seconds)] += 1
         self.total += seconds
         self.longest = max(self.longest, seconds)
 
 
-class TurnWatch:
+class LoopMonitor:
     """Watches the running loop during a `with` block. Only a process's main thread can use it."""
 
     def __init__(self, threshold_seconds: float | None = None) -> None:
@@ -179,7 +179,7 @@ class TurnWatch:
             ("orchestra_loop_turn_busy", "processor time of all threads", self.busy),
         ):
             help_ = f"Turns of the event loop, by {clock}."
-            metrics.histogram(f"{name}_seconds", help_, BUCKETS, turns.counts, turns.total)
+            metrics.histogram(f"{name}_seconds", help_, BUCKET_BOUNDS_SECONDS, turns.counts, turns.total)
             metrics.gauge(f"{name}_max_seconds", f"The longest turn so far, by {clock}.", turns.longest)
 
 

@@ -20,7 +20,7 @@ _PAUSE_SECONDS: Final = 0.005
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
-class Turns:
+class LongStepPacer:
     """However many tasks have a long step to take, the loop is held up by one of them at a time."""
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Turns:
             await asyncio.sleep(_PAUSE_SECONDS)
 
 
-class Account:
+class FlowAccount:
     """The share of the loop that the current request has. This base class is that of work without limits."""
 
     __slots__ = ()
@@ -50,20 +50,20 @@ class Account:
 
 
 # Flow control sets it in the task of each request that has limits.
-ACCOUNT: Final[ContextVar[Account]] = ContextVar("account", default=Account())  # noqa: B039 - it has no state
+CURRENT_FLOW_ACCOUNT: Final[ContextVar[FlowAccount]] = ContextVar("account", default=FlowAccount())  # noqa: B039 - it has no state
 
 # The locks of `compute_in_thread`, while they are in use: one for each line, and one for each caller in it.
 _lines: Final[WeakValueDictionary[tuple[object, ...], asyncio.Lock]] = WeakValueDictionary()
 
 
-async def compute_in_thread(work: Callable[[], T], line: str) -> T:
+async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
     """Computes in a thread what cannot be split into steps, at the expense of the current request's flow.
 
-    The work of one `line` runs one at a time, because disks need the other threads. Callers take turns, so a
-    caller's backlog delays another caller by only one piece of work.
+    The work of one `queue_name` runs one at a time, because disks need the other threads. Callers take turns,
+    so a caller's backlog delays another caller by only one piece of work.
     """
-    key = (asyncio.get_running_loop(), line)
-    account = ACCOUNT.get()
+    key = (asyncio.get_running_loop(), queue_name)
+    account = CURRENT_FLOW_ACCOUNT.get()
     async with (
         _lines.setdefault((*key, account.caller), asyncio.Lock()),
         _lines.setdefault(key, asyncio.Lock()),
@@ -89,6 +89,6 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
     return work()
 
 
-async def compute_in_thread_if(is_long: bool, work: Callable[[], T], line: str) -> T:
+async def compute_in_thread_if(is_long: bool, work: Callable[[], T], queue_name: str) -> T:
     """Computes long work as `compute_in_thread` does, and other work at once."""
-    return await compute_in_thread(work, line) if is_long else work()
+    return await compute_in_thread(work, queue_name) if is_long else work()

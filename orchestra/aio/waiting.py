@@ -23,7 +23,7 @@ async def first_of(*waits: Awaitable[object]) -> None:
         task.result()
 
 
-async def to_its_end(work: Awaitable[T]) -> T:
+async def run_to_completion(work: Awaitable[T]) -> T:
     """Awaits work that must not stop halfway, such as a clean-up. A cancelled caller waits for its end."""
     running = asyncio.ensure_future(work)
     try:
@@ -38,7 +38,7 @@ async def to_its_end(work: Awaitable[T]) -> T:
 
 async def in_thread(change: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """As asyncio.to_thread, but a cancelled caller waits for the end: nothing changes after its clean-up."""
-    return await to_its_end(asyncio.to_thread(change, *args, **kwargs))
+    return await run_to_completion(asyncio.to_thread(change, *args, **kwargs))
 
 
 async def in_daemon_thread(call: Callable[[], T]) -> T:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Code, Metadata
@@ -218,7 +218,7 @@ class Connection:
         self._mistrust = ""
         addresses = [*self._addresses[self._at :], *self._addresses[: self._at]]
         try:
-            at, chosen = await first_to_work(
+            at, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
                 (ConnectionRefusedError,),
                 Endpoint.close,

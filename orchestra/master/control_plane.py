@@ -181,7 +181,7 @@ class ControlPlane:
             )
         try:
             agents.serve_agents(self.hub)
-            await supervisor.failed()
+            await supervisor.wait_for_failure()
         finally:
             agents.stop_agents()
 

@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
@@ -136,7 +136,7 @@ class EmbeddedBackend:
         # Set before this member can win an election: the leader's key has its address.
         self._member.api_address = api_address
         if settings.etcd_listen:
-            etcd_api = await load("orchestra.api.etcd.server")
+            etcd_api = await import_in_thread("orchestra.api.etcd.server")
             self._etcd = etcd_api.EtcdServer(
                 self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
             )

@@ -107,7 +107,7 @@ async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys
             logged = True
             silent = [name for name, at in others.items() if isinstance(answers[at], ApiError)]
             log.info("waiting for other masters of the initial cluster", silent=",".join(silent))
-            notify.ready("waiting for the other masters")
+            notify.report_ready("waiting for the other masters")
         await asyncio.sleep(backoff.next_ms() / 1000)
 
 

@@ -98,7 +98,7 @@ async def _patiently(client: Client, call: Awaitable[T]) -> T:
     try:
         await asyncio.wait((asking,), timeout=WARN_SECONDS)
         if not asking.done():
-            notify.ready("waiting for a master to join")
+            notify.report_ready("waiting for a master to join")
             log.warning(
                 "no master answers yet: check that these are API addresses of running masters",
                 masters=client.target,

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.controllers.reboots import RebootsReconciler
 from orchestra.control.controllers.runner import Controller
@@ -56,6 +56,6 @@ def start_maintenance(
     if (demand := settings().demand) is not None:
 
         async def keep_nodes() -> None:
-            await (await load("orchestra.master.demand")).keeper_of(backend, demand, plane).run()
+            await (await import_in_thread("orchestra.master.demand")).keeper_of(backend, demand, plane).run()
 
         supervisor.start("node-demand", keep_nodes)

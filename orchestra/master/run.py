@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from orchestra.aio import notify
-from orchestra.aio.collector import Collector
+from orchestra.aio.collector import CycleCollector
 from orchestra.aio.memory import share_one_heap
-from orchestra.aio.slices import slice_by_time
+from orchestra.aio.slices import use_timed_budgets
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turn_watch import TurnWatch
+from orchestra.aio.turn_watch import LoopMonitor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.deflection import Deflection
@@ -62,16 +62,16 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
         from orchestra.master.virtual_ip import prepare_machine
 
         prepare_machine(live.value)
-    with Collector() as collector:
+    with CycleCollector() as collector:
         backend = await _open_unless_stopped(live.value, stop)
         if backend is None:
             return
         store = backend.store
         if isinstance(store, LocalStore):
-            collector.records = lambda: len(store.machine) + len(store.machine.history)
+            collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
-                TurnWatch() as turns,
+                LoopMonitor() as turns,
                 live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
                 await serve(backend, live, stop, turns)
@@ -83,7 +83,7 @@ def tune_process() -> None:
     """Sets what every process of a master needs of the kernel, the allocator and the interpreter."""
     raise_open_files_limit()
     share_one_heap()
-    slice_by_time()
+    use_timed_budgets()
     # While a thread computes, the loop waits this long for the interpreter after each system call.
     sys.setswitchinterval(0.0005)
     PatternWorker.ask = _ask_pattern_worker
@@ -121,7 +121,7 @@ async def _open(settings: MasterSettings) -> StoreBackend:
 
 
 async def serve(
-    backend: StoreBackend, live: Live[MasterSettings], stop: asyncio.Event, turns: TurnWatch | None = None
+    backend: StoreBackend, live: Live[MasterSettings], stop: asyncio.Event, turns: LoopMonitor | None = None
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -150,7 +150,7 @@ async def serve(
             supervisor.start("control-plane", partial(run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _metrics(settings.metrics_listen, server):
-                notify.ready("serving")
+                notify.report_ready("serving")
                 await first_of(stop.wait(), backend.failed(), network.settle_later())
                 if stop.is_set():
                     planned_stop.note()
@@ -166,7 +166,7 @@ async def serve(
 async def assemble(
     backend: StoreBackend,
     live: Live[MasterSettings],
-    turns: TurnWatch | None,
+    turns: LoopMonitor | None,
     *,
     started_seconds: int = 0,
     is_first: bool = True,

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.log import get_logger
@@ -76,7 +76,7 @@ async def load_runner(parts: MasterParts) -> "LeaderRunner":
     if parts.runner is None:
         # Meanwhile a master that is ready to lead should win an election. The runner resets this.
         parts.backend.set_cold(True)
-        leading = await load("orchestra.master.leading")
+        leading = await import_in_thread("orchestra.master.leading")
         parts.runner = leading.leader_runner(parts)
     return parts.runner
 
@@ -97,7 +97,7 @@ async def run_control_plane(parts: MasterParts) -> None:
         if is_small:
             own.start("control-plane", (await load_runner(parts)).run)
             await _until_nodes(store, settings.split_nodes)
-        parent = await load("orchestra.master.processes.parent")
+        parent = await import_in_thread("orchestra.master.processes.parent")
         await parent.Parent(parts, count, own.stop if is_small else None).run()
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import Reply, Request, Web
 from orchestra.api.grpc.server import ApiServer
 from orchestra.images.registry.service import RegistryService
@@ -50,7 +50,7 @@ class WebDoors:
         return await (self._rest or await self._open_rest()).answer(request)
 
     async def _open_dashboard(self) -> Web:
-        door = await load("orchestra.api.rest.dashboard.door")
+        door = await import_in_thread("orchestra.api.rest.dashboard.door")
         answer: Web = door.Dashboard(self._answer_rest, self._backend.gate).answer
         self._dashboard = answer
         return answer
@@ -66,7 +66,7 @@ class WebDoors:
             self._rest.stop()
 
     async def _open_rest(self) -> "RestApi":
-        assembly = await load("orchestra.api.rest.assembly")
+        assembly = await import_in_thread("orchestra.api.rest.assembly")
         contact = self._backend.contact
         if self._rest is None:
             self._rest = assembly.rest_api(

@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.store.parts import ALL_PARTS, METADATA, SPEC, changed_parts
@@ -162,7 +162,7 @@ class ObjectCache:
 
     async def _each_entry(self) -> AsyncIterator[_Entry]:
         for namespace in tuple(self._entries):
-            async for name in sliced(tuple(self._entries.get(namespace, ()))):
+            async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
                     yield entry
 
@@ -182,7 +182,7 @@ class ObjectCache:
     async def each_in(self, index: str, value: str) -> AsyncIterator[UntypedObject]:
         """Yields what `by_index` returns, in slices. It leaves out objects that leave or come meanwhile."""
         bucket = self._indexes[index].buckets.get(value, ())
-        async for entry in sliced(tuple(bucket)):
+        async for entry in iterate_time_sliced(tuple(bucket)):
             if entry in bucket:
                 yield self._look(entry) if entry.obj is None else entry.obj
 
@@ -253,7 +253,7 @@ class ObjectCache:
     async def empty(self) -> None:
         """Drops all objects in slices. They would stay, because entries and buckets refer to each other."""
         for namespace in tuple(self._entries):
-            async for name in sliced(tuple(self._entries.get(namespace, ()))):
+            async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):
                 self._remove((namespace, name))
 
     def _look(self, entry: _Entry) -> UntypedObject:

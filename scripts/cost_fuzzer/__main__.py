@@ -13,7 +13,7 @@ from typing import Final
 
 import yaml
 
-from orchestra.aio.turn_watch import BUCKETS
+from orchestra.aio.turn_watch import BUCKET_BOUNDS_SECONDS
 from scripts.cost_fuzzer.masters import CLOCKS, Masters, Reading, running_masters
 from scripts.cost_fuzzer.search import KNOWN, SMALL, Input, Search
 from scripts.cost_fuzzer.sending import Sender, Sent
@@ -104,7 +104,7 @@ def _report(before: Mapping[str, Reading], after: Mapping[str, Reading], by_wall
         cells = []
         for clock in CLOCKS:
             turns = reading.turns[clock].since(before[name].turns[clock])
-            too_long = turns.over[BUCKETS.index(PAUSE_SECONDS_MAX)]
+            too_long = turns.over[BUCKET_BOUNDS_SECONDS.index(PAUSE_SECONDS_MAX)]
             cells.append(f"{clock} {turns.longest_s * 1000:4.0f} ms ({too_long})")
             if too_long and (by_wall_clock or clock != "wall clock"):
                 has_passed = False

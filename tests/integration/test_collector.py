@@ -5,7 +5,7 @@ import sys
 
 PROGRAM = """
 import asyncio, gc, sys
-from orchestra.aio.collector import Collector
+from orchestra.aio.collector import CycleCollector
 
 def cycle():
     made = []
@@ -15,9 +15,9 @@ def cycle():
 async def main():
     visited = []
     gc.callbacks.append(lambda phase, info: phase == "start" and visited.append(len(gc.get_objects())))
-    with Collector() as collector:
+    with CycleCollector() as collector:
         kept = []
-        collector.records = lambda: len(kept)
+        collector.count_records = lambda: len(kept)
         for round_ in range(40):
             kept += [[number] for number in range(10_000)]
             collector.step()
@@ -62,10 +62,10 @@ def test_pauses_do_not_grow_with_the_heap_and_old_cycles_are_freed() -> None:
 # is still building, `tuple(generator)` fails there with a SystemError.
 HOLDING = """
 import asyncio, gc, sys
-from orchestra.aio.collector import Collector
+from orchestra.aio.collector import CycleCollector
 
 async def main():
-    with Collector() as collector:
+    with CycleCollector() as collector:
         old, counts = [], set()
         gc.collect()
 

@@ -1,6 +1,6 @@
 """What a master and an agent import. Each module costs about 0.3 ms of every start.
 
-If a limit fails, import the new code where it is first used, or with `orchestra.aio.loading.load`. Raise the
+If a limit fails, import the new code where it is first used, or with `orchestra.aio.loading.import_in_thread`. Raise the
 limit only for code that every start needs. `./scripts/bench startup` measures the time.
 """
 

@@ -8,7 +8,7 @@ import pytest
 import uvloop
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turn_watch import THRESHOLD_VARIABLE, TurnWatch
+from orchestra.aio.turn_watch import THRESHOLD_VARIABLE, LoopMonitor
 from orchestra.base.errors import UsageError
 
 
@@ -20,7 +20,7 @@ def compute(seconds: float) -> None:
 
 def test_a_long_turn_is_counted_and_logged_once_with_its_stack(caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> str:
-        with TurnWatch(0.06) as turns:
+        with LoopMonitor(0.06) as turns:
             for _ in range(2):
                 await asyncio.sleep(0.02)
                 compute(0.15)
@@ -43,7 +43,7 @@ def test_a_long_turn_is_counted_and_logged_once_with_its_stack(caplog: pytest.Lo
 
 def test_a_threshold_that_is_no_number_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
-        TurnWatch()
+        LoopMonitor()
 
     monkeypatch.setenv(THRESHOLD_VARIABLE, "20ms")
     with pytest.raises(UsageError, match="positive number of milliseconds, not '20ms'"):
@@ -52,7 +52,7 @@ def test_a_threshold_that_is_no_number_is_refused(monkeypatch: pytest.MonkeyPatc
 
 def test_the_watch_does_not_keep_a_quiet_loop_busy() -> None:
     async def firings_in_a_lull() -> int:
-        with TurnWatch() as watch:
+        with LoopMonitor() as watch:
             # This is shorter than the time after which a loop counts as idle.
             await asyncio.sleep(0.4)
             return sum(watch.processor.counts)

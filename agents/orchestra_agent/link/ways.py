@@ -11,7 +11,7 @@ from dataclasses import field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from orchestra.aio.racing import STAGGER_SECONDS, first_to_work
+from orchestra.aio.racing import STAGGER_SECONDS, first_to_succeed
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
@@ -116,7 +116,7 @@ class Ways:
         async with asyncio.timeout(self._masters.connect_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
             stagger_s = self._masters.stagger_seconds()
-            return (await first_to_work(attempts, BROKEN, Way.close, stagger_seconds=stagger_s))[1]
+            return (await first_to_succeed(attempts, BROKEN, Way.close, stagger_seconds=stagger_s))[1]
 
     async def _open(self, master: str) -> Way:
         closing = contextlib.AsyncExitStack()

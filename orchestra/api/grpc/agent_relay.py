@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
-from orchestra.aio.batches import LONG_PAUSE_SECONDS, in_batches
+from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.contract import EOF, Call, CallError, Context
 from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, STREAMS_PER_CONNECTION_MAX
 from orchestra.aio.rpc.metadata import HELD
@@ -100,7 +100,7 @@ class AgentRelay:
     def leader_is(self, leader: Leader) -> None:
         """Ends the sessions at other masters. One that has lost its power would not end them itself."""
         outdated = (each for each in self._sessions if each.leader != leader)
-        in_batches(outdated, _Relayed.outdate, LONG_PAUSE_SECONDS)
+        call_in_batches(outdated, _Relayed.outdate, LONG_PAUSE_SECONDS)
 
     def _lane(self) -> _Lane:
         lane = next((each for each in self._lanes if each.sessions < LANE_SESSIONS_MAX), None)

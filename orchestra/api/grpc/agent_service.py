@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from google.protobuf.message import DecodeError, Message
 
-from orchestra.aio.batches import LONG_PAUSE_SECONDS, in_batches
+from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE
 from orchestra.aio.rpc.metadata import FORWARDED_BY, HELD, LOST_MASTER, RELAY, WANTS_RELAY
@@ -91,7 +91,7 @@ class AgentsService:
         if hub is not None:
             hub.stop()
         # The hub ends most of them.
-        in_batches(self._calls, end_call, LONG_PAUSE_SECONDS)
+        call_in_batches(self._calls, end_call, LONG_PAUSE_SECONDS)
         self._watch.notify()
 
     def stop(self) -> None:

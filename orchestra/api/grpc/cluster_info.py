@@ -6,7 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra import __version__
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
@@ -23,7 +23,7 @@ from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.aio.turn_watch import TurnWatch
+    from orchestra.aio.turn_watch import LoopMonitor
 
 REGISTRY: Final = kinds.REGISTRY.encode()
 DETOURS_MAX: Final = 100
@@ -41,7 +41,7 @@ class MasterInfo:
     # The tasks of the master's other processes. Each process reports only its own as metrics.
     other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
-    turns: "TurnWatch | None" = None
+    turns: "LoopMonitor | None" = None
     # As in VersionResponse.
     cluster_address: str = ""
 
@@ -116,11 +116,11 @@ class ClusterService:
         )
 
     async def CheckExtensions(self, request: api.CheckExtensionsRequest, context: Context) -> Any:
-        checks = await load("orchestra.api.requests.extension_checks")
+        checks = await import_in_thread("orchestra.api.requests.extension_checks")
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
-        authority = await load("orchestra.control.edge.certificates.authority")
+        authority = await import_in_thread("orchestra.control.edge.certificates.authority")
         # The master reads and makes the Secret in its own name: the caller gets only the public part.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from orchestra.aio.batches import in_batches
+from orchestra.aio.batches import call_in_batches
 from orchestra.base.log import get_logger
 from orchestra.control.agents.pace import SESSIONS_MAX
 
@@ -61,7 +61,7 @@ class LeaderWatch:
     def notify(self) -> None:
         """The leader may have changed."""
         self._on_change()
-        in_batches(self.waiting, _wake)
+        call_in_batches(self.waiting, _wake)
 
     async def _watch(self, leader_changed: Changed) -> None:
         try:

@@ -97,7 +97,7 @@ async def _add_states(figures: Metrics, informers: Informers, revision: int) -> 
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
             for obj in informer.walk():
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
                 yield obj
         else:
             why = f"Set while there are more than {POD_SERIES_MAX} pods, which then have no series."

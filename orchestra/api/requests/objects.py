@@ -116,7 +116,7 @@ async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
             break
         fitting.append(item)
         if not len(fitting) % 64:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
     return fitting
 
 

@@ -6,7 +6,7 @@ from contextlib import aclosing, asynccontextmanager
 from functools import cache
 from typing import Protocol
 
-from orchestra.aio.pipes import PIECE_BYTES, Pipe
+from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.pb import streams_v1_pb2 as streams
 
@@ -44,7 +44,7 @@ class Tunnel:
     async def write(self, data: bytes) -> None:
         """Sends bytes, and waits while the port is slow."""
         self.outbox.put(data)
-        await self.outbox.room()
+        await self.outbox.wait_for_room()
 
     async def finished(self) -> None:
         """Waits until both sides have closed. Raises: ApiError."""
@@ -110,7 +110,7 @@ class TlsTunnel:
         """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
         while True:
             try:
-                return self._tls.read(PIECE_BYTES)
+                return self._tls.read(PIPE_CHUNK_BYTES)
             except ssl.SSLZeroReturnError:
                 return b""
             except ssl.SSLWantReadError:

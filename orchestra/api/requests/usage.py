@@ -79,7 +79,7 @@ class Usage:
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
         response.continue_token = token
         for usage in (usage for report in reports if report is not None for usage in report.pods):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if usage.uid in running:
                 response.pods.append(usage)
                 response.pods[-1].MergeFromString(running[usage.uid])
@@ -142,7 +142,7 @@ class Usage:
 async def _decoded(kind: Kind, items: Sequence[bytes]) -> AsyncIterator[UntypedObject]:
     for encoded in items:
         yield kind.message.FromString(encoded)
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
 
 
 def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:

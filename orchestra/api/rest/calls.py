@@ -271,7 +271,7 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             taken = []
             size = 0
         if number:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
     yield b"".join(taken)
 
 

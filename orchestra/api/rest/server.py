@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from orchestra.aio.deadlines import Deadlines
+from orchestra.aio.deadlines import SharedTimeout
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Reply, Request
@@ -66,7 +66,7 @@ class RestApi:
         self._gate = gate
         self._problem = problem
         self._bodies = Bodies()
-        self._deadlines = Deadlines(UNARY_SECONDS_MAX)
+        self._deadlines = SharedTimeout(UNARY_SECONDS_MAX)
         self._streams: dict[asyncio.Task[Any], Call] = {}
         self.is_stopping = False
         # Requests by verb, group, version, resource, subresource and code. Bound: routes times codes.
@@ -164,7 +164,7 @@ class RestApi:
                 call.warn(warning)
             if is_stream:
                 return await self._stream(call, handler)
-            with self._deadlines.one():
+            with self._deadlines.start():
                 seconds = call.query.seconds("timeout")
                 if seconds <= 0:
                     return await handler(call)

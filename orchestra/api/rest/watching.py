@@ -198,7 +198,7 @@ class _Events:
 async def _write(request: Request, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
         await request.write(chunk, SILENCE_SECONDS)
 
 

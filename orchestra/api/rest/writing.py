@@ -168,7 +168,7 @@ class Writing:
             **selection(call),
         )
         for first in range(0, len(items), _SHOWN_AT_ONCE):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             part = slice(first, first + _SHOWN_AT_ONCE)
             shown: Sequence[UntypedObject] = [kind.message.FromString(each) for each in items[part]]
             if showing.version:

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from orchestra.aio.batches import in_batches
+from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.slices import yield_if_due
 from orchestra.aio.supervisor import Supervisor
@@ -166,7 +166,7 @@ class AgentHub:
         self._draining.stop()
         self._loads.stop()
         self._leases.stop()
-        in_batches(self._sessions, lambda session: session.outbox.close(_stopping()))
+        call_in_batches(self._sessions, lambda session: session.outbox.close(_stopping()))
 
     def _size(self) -> int:
         """The number of nodes. Agents that wait in line count, because their Nodes may not exist yet."""

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.outbox import Outbox
@@ -56,7 +56,7 @@ class Leases:
                 log.info("cannot renew the leases of agents", agents=len(asked), why=error)
             else:
                 extension_ms = await self._extend(self._pace().lease_extension_ms)
-                async for outbox, asked_ns in sliced(asked.items()):
+                async for outbox, asked_ns in iterate_time_sliced(asked.items()):
                     heard = agent.Heard(asked_ns=asked_ns, extension_ms=extension_ms)
                     outbox.send(agent.MasterMessage(heard=heard))
             if self._pace().is_large:

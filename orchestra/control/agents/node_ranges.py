@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject
@@ -210,7 +210,7 @@ class NodeRanges:
 
     async def _node_within(self, wider: Network, cluster: Network) -> str:
         """Names a node whose own address lies in the part that widening would add, or returns ""."""
-        async for node in sliced(self._nodes.list()):
+        async for node in iterate_time_sliced(self._nodes.list()):
             for each in node.status.addresses:
                 if each.type.endswith("IP") and not ip_problem(each.address):
                     address = ip_address(each.address)

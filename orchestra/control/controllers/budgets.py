@@ -1,6 +1,6 @@
 """The disruption controller: keeps the status of PodDisruptionBudgets."""
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -63,7 +63,7 @@ class BudgetsReconciler:
             return DONE
         # An eviction writes the budget and the pod at one revision.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
-        selected = [pod async for pod in sliced(self._selectors.pods(key))]
+        selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
         now_ns = self._clock.wall_ns()
         custom = await custom_replicas(
             selected if budgets.needs_replicas(budget) else (),

@@ -4,7 +4,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import field
 from typing import Protocol, TypeVar
 
-from orchestra.aio.slices import is_bulk_waiting
+from orchestra.aio.slices import is_bulk_work_waiting
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
 from orchestra.base.records import dataclass
@@ -92,7 +92,7 @@ class ControllerContext:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelections(self.informers.of(POD)))
-        object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_waiting))
+        object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property

@@ -1,6 +1,6 @@
 """The DaemonSet controller. It plans again only for the nodes on which something has changed."""
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -124,7 +124,7 @@ class DaemonSetReconciler:
             return Outcome(0)
         history = await self._history.ensure(owner)
         rollout = self._rollout(owner, hash_of(history[-1]))
-        async for name in sliced(rollout.stale(self._clock.monotonic_ns())):
+        async for name in iterate_time_sliced(rollout.stale(self._clock.monotonic_ns())):
             keys = self._placed.get(owner.metadata.uid, {}).get(name, ())
             pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]
             rollout.plan(

@@ -10,7 +10,7 @@ from dataclasses import field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.slices import in_slices
+from orchestra.aio.slices import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.base.token_bucket import Pace
@@ -219,7 +219,7 @@ class EndpointsReconciler:
         progress.patience_ns = _GATHER_NS
         is_partial = is_patch and not wakes and not balances_zones(service)
         observed = self._observe(service, slices, changed if is_partial else None, wakes)
-        plan = await in_slices(endpoints.planning(observed))
+        plan = await run_time_sliced(endpoints.planning(observed))
         if count := len(plan.create) + len(plan.update) + len(plan.delete):
             progress.written_ns = self._now_ns()
             progress.rest_ns = self._pace.spend(progress.written_ns, count)

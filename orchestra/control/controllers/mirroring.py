@@ -4,7 +4,7 @@ For a Service with a selector, it fills the Endpoints from the slices. For any o
 Endpoints into slices. It has a queue of its own, so that agents never wait for it.
 """
 
-from orchestra.aio.slices import in_slices
+from orchestra.aio.slices import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.token_bucket import Pace
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of
@@ -89,7 +89,7 @@ class MirroringReconciler:
             self._waited.add(key)
             wait_ns = self._pace.spend(self._now_ns())
             return Outcome(wait_ns, wait_ns)
-        wanted = await in_slices(mirroring.filling(service, managed, found))
+        wanted = await run_time_sliced(mirroring.filling(service, managed, found))
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_for(sum(len(each.endpoints) for each in managed))
         if wanted == found:
             return Outcome(cooldown_ns=cooldown_ns)

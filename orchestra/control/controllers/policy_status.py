@@ -3,7 +3,7 @@
 import copy
 from functools import partial
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
@@ -35,7 +35,7 @@ class PolicyStatusReconciler:
         policy = self._policies.get("", key)
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE
-        checking = await load("orchestra.objects.expressions.type_checking")
+        checking = await import_in_thread("orchestra.objects.expressions.type_checking")
         forms = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation

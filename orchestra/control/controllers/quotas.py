@@ -3,7 +3,7 @@
 from dataclasses import field
 from weakref import WeakSet
 
-from orchestra.aio.slices import in_slices, sliced
+from orchestra.aio.slices import iterate_time_sliced, run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import (
@@ -105,12 +105,12 @@ class QuotasReconciler:
                 count = counts[kind] = _Count(
                     cache, quotas.Tally(quota, kind), dict.fromkeys(cache.names(key[0]))
                 )
-            async for name in sliced(list(count.uncounted)):
+            async for name in iterate_time_sliced(list(count.uncounted)):
                 del count.uncounted[name]
                 count.tally.count(None, cache.get(key[0], name))
-            async for name in sliced(list(count.changes)):
+            async for name in iterate_time_sliced(list(count.changes)):
                 count.tally.count(*count.changes.pop(name))
-            used |= await in_slices(count.tally.used_at(now_ns))
+            used |= await run_time_sliced(count.tally.used_at(now_ns))
             ends.append(count.tally.next_ns())
             size += count.tally.size
         counted = quotas.with_use(quota, used)

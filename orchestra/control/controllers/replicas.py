@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping
 
-from orchestra.aio.slices import in_slices, yield_if_due
+from orchestra.aio.slices import run_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.steps import batches
 from orchestra.control.controllers.contract import (
@@ -75,7 +75,7 @@ class ReplicasReconciler:
         state = self._backoff.of(owner)
         observed = await self._observe(owner, state.held)
         now_ns = self._clock.wall_ns()
-        plan = await in_slices(replicas.planning(observed, now_ns))
+        plan = await run_time_sliced(replicas.planning(observed, now_ns))
         # A pod that has ended meanwhile is held back in the next reconcile.
         if self._backoff.of(owner).held == state.held:
             self._backoff.hold(owner, plan.held)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.aio.slices import sliced, yield_if_due
+from orchestra.aio.slices import iterate_time_sliced, yield_if_due
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -74,7 +74,7 @@ class Controller(Generic[K]):
 
     async def prepare(self) -> None:
         """Queues all_keys() now, so that the next start need not. The handlers queue all that comes later."""
-        async for key in sliced(self._reconciler.all_keys()):
+        async for key in iterate_time_sliced(self._reconciler.all_keys()):
             self.queue.add(key)
         self._is_prepared = True
 

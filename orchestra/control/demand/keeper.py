@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
@@ -190,7 +190,7 @@ class NodeKeeper:
     async def _dress_nodes(self) -> None:
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
         unlabeled = set()
-        async for node in sliced(self._of(NODE).list() if shapes else ()):
+        async for node in iterate_time_sliced(self._of(NODE).list() if shapes else ()):
             shape = shapes.get(shape_name(node))
             if shape is None:
                 continue

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Generic, ParamSpec
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.controllers.contract import ControllerContext, Key
 from orchestra.control.edge.proxies import Proxies
@@ -86,7 +86,7 @@ class Edge:
         await self.completed()
         await self.flushed()
         outboxes = [outbox for node in self.proxies.chosen if (outbox := self._feed.outbox(node))]
-        for applied in [outbox.applied() async for outbox in sliced(outboxes)]:
+        for applied in [outbox.applied() async for outbox in iterate_time_sliced(outboxes)]:
             await applied
 
     async def run(self) -> None:

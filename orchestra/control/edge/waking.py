@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
@@ -68,7 +68,7 @@ class EdgeWaker:
             while asleep:
                 await self._changed.wait()
                 await self._wake(asleep, tasks)
-            await tasks.failed()
+            await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:
         """Returns once the caches have every kind and every object that an earlier leader has known."""
@@ -91,7 +91,9 @@ class EdgeWaker:
         present = {resource for resource, count in defined.items() if count or resource == _GATEWAY_CLASSES}
         woken = [name for name, resources in asleep.items() if present.intersection(resources)]
         if woken and self.edge is None:
-            self.edge = (await load("orchestra.control.edge.edge")).Edge(self._context, self._feed)
+            self.edge = (await import_in_thread("orchestra.control.edge.edge")).Edge(
+                self._context, self._feed
+            )
         if woken and len(asleep) == len(PARTS) and self.edge is not None:
             tasks.start("feed", self.edge.run)
         events = []
@@ -102,4 +104,4 @@ class EdgeWaker:
         return events
 
     async def _run_part(self, name: str, caught_up: asyncio.Event) -> None:
-        await (await load(name)).run(self.edge, caught_up.set)
+        await (await import_in_thread(name)).run(self.edge, caught_up.set)

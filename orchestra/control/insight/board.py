@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Unavailable
@@ -159,14 +159,14 @@ class Board:
             self._publish(is_running=False)
 
     async def _follow_gateways(self, tasks: Supervisor) -> None:
-        module = await load("orchestra.control.insight.gateway_routes")
+        module = await import_in_thread("orchestra.control.insight.gateway_routes")
         routes = module.GatewayRoutes(self._objects, self.census.outdate_addresses)
         self.census.gateway_urls = routes.urls
         tasks.start("gateways", routes.run)
         await routes.synced.wait()
 
     async def _site_monitor(self) -> "SiteMonitor":
-        module = await load("orchestra.control.insight.sites.monitor")
+        module = await import_in_thread("orchestra.control.insight.sites.monitor")
         if self._sites is None:
             self._sites = module.SiteMonitor(self._sources, self._clock)
         return self._sites

@@ -96,7 +96,7 @@ class Groups:
         """Judges the groups that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if (group := self.by_name.get(name)) is None:
                 continue
             old = group.verdict
@@ -195,7 +195,7 @@ class Census:
         has_changed = self.changed.is_set() or bool(self._due and self._due[0][0] <= now_ns)
         self.changed.clear()
         while self._due and self._due[0][0] <= now_ns:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
                 self._pod_changed(pod, pod, pod)
         routed, self._routed = self._routed, set()

@@ -5,7 +5,7 @@ from collections import OrderedDict
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
 from orchestra.control.insight.board import Board, Masters, Sources
@@ -53,7 +53,7 @@ class Term:
             if interval_seconds:
                 sampler = Sampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
-            await supervisor.failed()
+            await supervisor.wait_for_failure()
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
         """Yields the updates of the current caller's overview. Raises: ApiError."""
@@ -81,8 +81,8 @@ class Term:
         return await (await self._chain()).explain_url(url)
 
     async def _chain(self) -> "SiteChain":
-        module = await load("orchestra.control.insight.why.sites")
-        checks = await load("orchestra.control.insight.sites.services")
+        module = await import_in_thread("orchestra.control.insight.why.sites")
+        checks = await import_in_thread("orchestra.control.insight.sites.services")
         await checks.wait_for_caches(self._hub.informers)
         rights = Rights()
         chain: SiteChain = module.SiteChain(
@@ -95,7 +95,7 @@ class Term:
         now = asyncio.get_running_loop().time()
         known = self._advice.get(key)
         if known is None or known[0] < now:
-            placement = await load("orchestra.control.insight.why.placement")
+            placement = await import_in_thread("orchestra.control.insight.why.placement")
             known = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
             self._advice[key] = known
             if len(self._advice) > _ADVICE_KEPT:

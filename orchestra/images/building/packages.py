@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orchestra.aio.python_programs import LEGACY_SYSTEMS, linux_markers, pip, wheel_systems
+from orchestra.aio.python_programs import LEGACY_MANYLINUX_TAGS, linux_markers, run_pip, wheel_platform_tags
 from orchestra.base.system.portability import own_libc, processor
 from orchestra.images.building.folders import executable
 from orchestra.images.building.images import BuildError
@@ -66,19 +66,19 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
     made.mkdir()
     what = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, place))]
     words = ["install", "--no-compile", f"--target={made}", *options, *what]
-    failure = await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+    failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages come only as source. A wheel that is made of them here often fits elsewhere too.
         wheels = place.cached("wheels", (inputs, settings, OWN_PYTHON))
         built = place.new_path()
-        if not wheels.exists() and not await pip(
+        if not wheels.exists() and not await run_pip(
             "wheel", f"--wheel-dir={built}", *what, needed_by=str(source), cwd=source.parent
         ):
             place.keep(built, wheels, _WHEEL_SETS_MAX)
         has_own_libc = (target.libc_name or "glibc") == own_libc().partition("-")[0]
         if usable := sorted(wheels.glob("*.whl" if has_own_libc else "*-any.whl")):
             words += [f"--find-links={each}" for each in usable]
-            failure = await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+            failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
     if failure:
         raise NoPackages(f"pip cannot install {source} for {target}:\n{failure}")
     _replace_launchers(made)
@@ -105,7 +105,7 @@ def compiled_packages(folder: Path, target: Target) -> Compiled:
 
 def _libc_of(tag: str) -> str:
     """Returns the oldest C library with which a wheel of this tag runs; "" if the tag names none."""
-    for minor, name in LEGACY_SYSTEMS.items():
+    for minor, name in LEGACY_MANYLINUX_TAGS.items():
         tag = tag.replace(f"{name}_", f"manylinux_2_{minor}_")
     if not (found := re.search(r"(many|musl)linux_(\d)_(\d+)_", tag)):
         return ""
@@ -142,7 +142,9 @@ def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
     if machine == "arm":
         machine = f"arm{min(platform.variant, 'v7')}l"
     libc = target.libc if numbers(target.libc) else "musl-1.2" if target.libc == "musl" else _USUAL_LIBC
-    systems = [f"--platform={each}" for each in wheel_systems(machine, libc.partition("-")[0], numbers(libc))]
+    systems = [
+        f"--platform={each}" for each in wheel_platform_tags(machine, libc.partition("-")[0], numbers(libc))
+    ]
     options = ["--only-binary=:all:", f"--python-version={target.python}", *systems]
     return options, linux_markers(machine, target.python)
 

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple, Self, TypeVar
 
 from yarl import URL
 
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.metadata import HAS_OTHERS
-from orchestra.aio.waiting import to_its_end
+from orchestra.aio.waiting import run_to_completion
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.retries import Retries
@@ -75,7 +75,7 @@ class Registry:
 
     async def close(self) -> None:
         """Closes the connections to all endpoints."""
-        await to_its_end(asyncio.gather(*(session.close() for session in self._sessions)))
+        await run_to_completion(asyncio.gather(*(session.close() for session in self._sessions)))
 
     async def manifest(self, repository: str, version: str) -> Fetched:
         """Fetches a manifest or an index, and verifies it if `version` is a digest."""
@@ -261,7 +261,7 @@ class Registry:
             sessions = self._sessions
             # If none answers, the request itself says why.
             with suppress(RegistryError):
-                at, _ = await first_to_work([partial(_greet, each) for each in sessions], (RegistryError,))
+                at, _ = await first_to_succeed([partial(_greet, each) for each in sessions], (RegistryError,))
                 self._sessions = [*sessions[at:], *sessions[:at]]
 
     async def _any(self, attempt: Callable[[Session], Awaitable[T]]) -> T:

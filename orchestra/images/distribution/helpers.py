@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Callable
 from typing import Final
 
-from orchestra.aio.waiting import to_its_end
+from orchestra.aio.waiting import run_to_completion
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.distribution.errors import words_of
 from orchestra.images.distribution.logins import canonical_host, own_helper, own_logins
@@ -105,4 +105,4 @@ async def _run(path: str, server: str) -> tuple[int | None, _Output]:
         return process.get_returncode(), output
     finally:
         process.close()
-        await to_its_end(output.exited.wait())
+        await run_to_completion(output.exited.wait())

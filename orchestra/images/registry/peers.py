@@ -6,7 +6,7 @@ from contextlib import aclosing
 from typing import Final
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.waiting import to_its_end
+from orchestra.aio.waiting import run_to_completion
 from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.images.distribution.client import download
 from orchestra.images.distribution.endpoints import master_endpoint
@@ -54,7 +54,7 @@ class Peers:
                     yield session
         finally:
             # A master that stops cancels its transfers, also those that are just ending.
-            await to_its_end(self._close(greetings))
+            await run_to_completion(self._close(greetings))
 
     async def _close(self, greetings: Sequence[asyncio.Task[tuple[Session, str]]]) -> None:
         for task in greetings:

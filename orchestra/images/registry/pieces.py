@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Final, Protocol
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Index, Manifest, parse_manifest
@@ -40,7 +40,7 @@ class Pieces:
         self._turns = asyncio.Semaphore(_FETCHES_MAX)
 
     async def _peers(self) -> "Peers":
-        made: type[Peers] = (await load(f"{__package__}.peers")).Peers
+        made: type[Peers] = (await import_in_thread(f"{__package__}.peers")).Peers
         return made(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
     async def spread(self, record: Record) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import Reply, Request
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, Unavailable
@@ -63,7 +63,7 @@ class RegistryService:
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request for a path below /v2."""
         if self._server is None:
-            module = await load(f"{__package__}.server")
+            module = await import_in_thread(f"{__package__}.server")
             self._server = self._server or module.Server(self)
         return cast("Reply | None", await self._server.answer(request))
 

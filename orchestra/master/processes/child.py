@@ -21,10 +21,10 @@ from typing import Any, Final
 import uvloop
 
 from orchestra import __version__
-from orchestra.aio.collector import Collector
-from orchestra.aio.loading import load
+from orchestra.aio.collector import CycleCollector
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turn_watch import TurnWatch
+from orchestra.aio.turn_watch import LoopMonitor
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logs
 from orchestra.base.errors import OrchestraError
@@ -75,7 +75,7 @@ class Child:
         self._gate.usage.unshared = Charges()
         self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, welcome.view)
 
-    async def run(self, connections: socket.socket, turns: TurnWatch) -> None:
+    async def run(self, connections: socket.socket, turns: LoopMonitor) -> None:
         """Serves until the first process says to stop, or has ended."""
         backend = self._backend
         welcome = self._welcome
@@ -102,7 +102,7 @@ class Child:
             else:
                 address = ""
                 server.serve_apart(lambda: backend.view.control_address, self._passing())
-                await load("orchestra.api.rest.assembly")
+                await import_in_thread("orchestra.api.rest.assembly")
                 server.rpc.open()
             try:
                 supervisor.start("connections", partial(handing.receive, connections, server.rpc))
@@ -184,7 +184,7 @@ async def _run(name: str, descriptors: list[int]) -> None:
     revision = SharedRevision(mmap.mmap(descriptors[2], REVISION_BYTES, access=mmap.ACCESS_READ))
     child = link.service = Child(name, link, revision, welcome)
     tune_process()
-    with Collector(), TurnWatch() as turns, socket.socket(fileno=descriptors[1]) as connections:
+    with CycleCollector(), LoopMonitor() as turns, socket.socket(fileno=descriptors[1]) as connections:
         await first_of(child.run(connections, turns), _exit_when_lost(link))
     link.close()
     await link.lost.wait()

@@ -16,7 +16,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.http2.certificates import file_in_memory
 from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.waiting import first_of, to_its_end
+from orchestra.aio.waiting import first_of, run_to_completion
 from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.master.parts import MasterParts
@@ -156,7 +156,7 @@ class Parent:
         if self._stop_own_plane is not None and not self._has_moved.is_set():
             # Agents and masters that are connected here come back on new connections.
             self._engine.send_away()
-            await to_its_end(self._stop_own_plane())
+            await run_to_completion(self._stop_own_plane())
             # The other process has filled its caches before it said that it is ready.
             self._backend.set_cold(False)
             leader = self._backend.election.leader

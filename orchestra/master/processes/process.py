@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from orchestra import __version__
-from orchestra.aio.waiting import in_daemon_thread, to_its_end
+from orchestra.aio.waiting import in_daemon_thread, run_to_completion
 from orchestra.base.errors import OrchestraError
 from orchestra.master.processes.link import Link
 from orchestra.master.processes.view import EXCHANGE_SECONDS
@@ -107,4 +107,4 @@ async def started(name: str, link: Link, revision_descriptor: int) -> AsyncItera
         try:
             yield process
         finally:
-            await to_its_end(process.stop())
+            await run_to_completion(process.stop())

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Generator, Mapping
 from typing import Any, Final, TypeVar
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turns import ACCOUNT, Account
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
 from orchestra.security.auth.flows.classes import Classes, FlowClass
@@ -24,7 +24,7 @@ T = TypeVar("T")
 _TIMER_SECONDS: Final = 0.001
 
 
-class _Request(Ticket, Account):
+class _Request(Ticket, FlowAccount):
     __slots__ = ("_control",)
 
     def __init__(self, flow: Flow, control: "FlowControl") -> None:
@@ -88,7 +88,7 @@ class FlowControl:
             return await serve()
         flow = self._seats.flow(found.level, found.flow_of(user, asked), now)
         request = _Request(flow, self)
-        token = ACCOUNT.set(request)
+        token = CURRENT_FLOW_ACCOUNT.set(request)
         flow.tickets += 1
         try:
             if not self._seats.arrive(request, now):
@@ -100,7 +100,7 @@ class FlowControl:
         finally:
             flow.tickets -= 1
             self.unseat(request)
-            ACCOUNT.reset(token)
+            CURRENT_FLOW_ACCOUNT.reset(token)
 
     def unseat(self, request: Ticket) -> None:
         """Gives a request's seat to the next one."""

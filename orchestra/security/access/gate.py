@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from orchestra.aio.batches import BATCH
+from orchestra.aio.batches import BATCH_SIZE
 from orchestra.aio.rpc.contract import Context, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
@@ -269,7 +269,7 @@ class Gate:
             async with asyncio.TaskGroup() as checks:
                 for number, task in enumerate(tasks, 1):
                     checks.create_task(self._recheck(task))
-                    if not number % BATCH:
+                    if not number % BATCH_SIZE:
                         await asyncio.sleep(0)
             await asyncio.sleep(_RECHECK_SECONDS)
 

@@ -93,7 +93,7 @@ class SealedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
             if _has_sealed(result.kvs[first : first + _STEP_KEYS]):
                 return await self._opened_all(result)
         return result

@@ -92,7 +92,7 @@ class Informers:
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
-                await supervisor.failed()
+                await supervisor.wait_for_failure()
             finally:
                 unfollow()
                 self._supervisor = None

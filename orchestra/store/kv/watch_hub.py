@@ -96,7 +96,7 @@ class HistoryWatch:
         if self._behind:
             # Catching up on a long history must not starve other tasks.
             await asyncio.sleep(0)
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
         while True:
             batch = self.take()
             if batch is not None:

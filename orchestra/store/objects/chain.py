@@ -137,7 +137,7 @@ class Chain:
             review = None
         for plugin in plugins.mutating:
             if is_large:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
@@ -170,13 +170,13 @@ class Chain:
             await compute_in_thread(partial(_validate, request), "schemas")
         for plugin in plugins.admitting:
             if is_large:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
             await plugin.admit(request)
         if review is not None:
             await review.validate()
             request.is_reviewed = True
         if is_large:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
         if (error := request.storage_error()) is not None:
             if not await self._store.holds(request.assumed):
                 raise Outdated

@@ -163,7 +163,7 @@ class Sieve:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):
                 break

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.aio.deadlines import Deadlines
+from orchestra.aio.deadlines import SharedTimeout
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import record
 from orchestra.store.kv.contract import Store
@@ -36,7 +36,7 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
-        self._deadlines = Deadlines(timeout_seconds)
+        self._deadlines = SharedTimeout(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
         """Reads a key or a range of keys within the deadline.
@@ -44,7 +44,7 @@ class GuardedStore:
         Raises: Expired, BadRequest (a revision in the future), Unavailable, DeadlineExceeded.
         """
         try:
-            with mapped(), self._deadlines.one():
+            with mapped(), self._deadlines.start():
                 return await self.unguarded.range(request)
         except Unavailable as error:
             # Every API request writes in one transaction, after its reads: nothing has been written yet.
@@ -64,7 +64,7 @@ class GuardedStore:
         found: list[KeyValue] = []
         for first in range(0, len(keys), MAX_OPERATIONS):
             reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
-            with mapped(), self._deadlines.one():
+            with mapped(), self._deadlines.start():
                 result = await self.unguarded.txn(Txn(success=reads))
             found += (kv for each in result.responses if isinstance(each, RangeResult) for kv in each.kvs)
         return found
@@ -81,7 +81,7 @@ class GuardedStore:
         if self.guards:
             failure.append(Txn(self.guards))
         request = Txn((*compare, *self.guards), ops, failure)
-        with mapped(), self._deadlines.one():
+        with mapped(), self._deadlines.start():
             result = await self.unguarded.txn(request)
         if result.succeeded:
             return Commit(result.revision, True)
@@ -106,5 +106,5 @@ class GuardedStore:
 
     async def lease_grant(self, ttl_seconds: int) -> int:
         """Creates a lease within the deadline, and returns its id. Raises: Unavailable, DeadlineExceeded."""
-        with mapped(), self._deadlines.one():
+        with mapped(), self._deadlines.start():
             return await self.unguarded.lease_grant(ttl_seconds)

@@ -251,7 +251,7 @@ class Lister:
         objects: list[UntypedObject] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
         return objects
 

@@ -100,7 +100,7 @@ class NodeIndex:
                     return False
                 self._begun = max(self._begun, batch.revision)
                 for event in batch.events:
-                    await yield_if_due(for_answer=True)
+                    await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)
                     else:
@@ -113,12 +113,12 @@ class NodeIndex:
         result = await self._store.range(Range(*self._range))
         self._begun, gone = result.revision, self._nodes.copy()
         for first in range(0, len(result.kvs), _STEP_KEYS):
-            await yield_if_due(for_answer=self._building is None)
+            await yield_if_due(for_response=self._building is None)
             for kv in result.kvs[first : first + _STEP_KEYS]:
                 if gone.pop(kv.key, None) is None or kv.mod_revision > self._revision:
                     self._put(kv)
         for key in gone:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             self._remove(key)
         self._revision = result.revision
 

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
-from orchestra.aio.turns import ACCOUNT
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.aggregation import GROUP_HEADER, USER_HEADER
@@ -173,7 +173,7 @@ class Remote:
     ) -> Answer:
         """Transport.send, with errors that name the request."""
         # The other server may hang, or call the API itself.
-        ACCOUNT.get().release_seat()
+        CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._attached().send(
                 server, method, target, headers, body, seconds=seconds, limit=limit

@@ -128,10 +128,10 @@ class Retrier:
     async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
         is_large = len(kv.value) > _LARGE_BYTES
         if is_large:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
         old = self._decoder.decode(kind, kv)
         if is_large:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
         request = await attempt(old)
         return Written(old) if request is None else await self._chain.write(request, kv)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from orchestra.aio.turn_watch import BUCKETS
+from orchestra.aio.turn_watch import BUCKET_BOUNDS_SECONDS
 from orchestra.hosts.local.process import descendants
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
 from scripts.benchmarks.scale.api import Api, CallFailed
@@ -39,12 +39,12 @@ class Turns(NamedTuple):
     @property
     def over_20_ms(self) -> int:
         """The number of turns that were too long."""
-        return self.over[BUCKETS.index(0.02)]
+        return self.over[BUCKET_BOUNDS_SECONDS.index(0.02)]
 
     def since(self, before: "Turns") -> "Turns":
         """The later turns. Unless they have set a record, only the bucket of their longest one is known."""
         over = tuple(new - old for new, old in zip(self.over, before.over, strict=True))
-        bounds = [bound for bound, count in zip(BUCKETS, over, strict=True) if not count]
+        bounds = [bound for bound, count in zip(BUCKET_BOUNDS_SECONDS, over, strict=True) if not count]
         return Turns(over, min([self.longest_s, *bounds]))
 
 
@@ -57,7 +57,9 @@ def series(metrics: str, name: str, label: str = "") -> list[float]:
 def turns_of(metrics: str, name: str) -> Turns:
     """The turns in the histogram `name` of a scrape."""
     turns = sum(series(metrics, f"{name}_seconds_count"))
-    shorter = (sum(series(metrics, f"{name}_seconds_bucket", f'le="{bound}"')) for bound in BUCKETS)
+    shorter = (
+        sum(series(metrics, f"{name}_seconds_bucket", f'le="{bound}"')) for bound in BUCKET_BOUNDS_SECONDS
+    )
     return Turns(tuple(round(turns - each) for each in shorter), max(series(metrics, f"{name}_max_seconds")))
 
 

@@ -33,7 +33,7 @@ async def main(stop):
 
 run_until_stopped(main)
 """
-READY = "notify.ready('fine')\n"
+READY = "notify.report_ready('fine')\n"
 
 Install = Callable[..., SupervisedService]
 
@@ -120,7 +120,7 @@ def test_the_watchdog_ends_a_blocked_loop_but_not_its_children(install: Install,
     noted = tmp_path / "pid"
     service = install(
         f"if not os.path.exists('{noted}'):\n"
-        f"    os.system('sleep 600 & echo $! >{noted}'); notify.ready(''); time.sleep(600)",
+        f"    os.system('sleep 600 & echo $! >{noted}'); notify.report_ready(''); time.sleep(600)",
         watchdog=0.2,
     )
     # It may see the moment of readiness, or miss it.

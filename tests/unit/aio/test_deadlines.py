@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from orchestra.aio.deadlines import Deadlines
+from orchestra.aio.deadlines import SharedTimeout
 
 
-async def _wait(deadlines: Deadlines, pause: float, seconds: float) -> tuple[str, float]:
+async def _wait(deadlines: SharedTimeout, pause: float, seconds: float) -> tuple[str, float]:
     """How a limited wait after a pause ends, and when."""
     await asyncio.sleep(pause)
     try:
-        with deadlines.one():
+        with deadlines.start():
             await asyncio.sleep(seconds)
         outcome = "done"
     except TimeoutError:
@@ -21,7 +21,7 @@ async def _wait(deadlines: Deadlines, pause: float, seconds: float) -> tuple[str
 
 
 async def test_each_block_has_its_own_end() -> None:
-    deadlines, start = Deadlines(10), asyncio.get_running_loop().time()
+    deadlines, start = SharedTimeout(10), asyncio.get_running_loop().time()
     waits = [(0, 1), (2, 99), (3, 9), (4, 99), (50, 99)]
     ends = await asyncio.gather(*(_wait(deadlines, *each) for each in waits))
     expected = [("done", 1), ("late", 12), ("done", 12), ("late", 14), ("late", 60)]
@@ -30,7 +30,7 @@ async def test_each_block_has_its_own_end() -> None:
 
 async def test_a_cancellation_at_the_deadline_stays_one() -> None:
     async def stubborn() -> None:
-        with Deadlines(1).one():
+        with SharedTimeout(1).start():
             try:
                 await asyncio.sleep(9)
             finally:

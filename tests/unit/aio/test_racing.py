@@ -1,4 +1,4 @@
-"""first_to_work: order, failures, and the release of late results."""
+"""first_to_succeed: order, failures, and the release of late results."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from tests.waiting import until
 
 SECONDS = 30
@@ -56,7 +56,7 @@ async def test_a_silent_attempt_does_not_delay_the_next() -> None:
     ways = Ways()
     attempts = [ways.silent("off"), ways.answers("on"), ways.answers("third")]
     async with asyncio.timeout(SECONDS):
-        assert await first_to_work(attempts, FAILURES, ways.discard, stagger_seconds=0.01) == (1, "on")
+        assert await first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=0.01) == (1, "on")
     assert (ways.begun, ways.given_up) == (["off", "on"], ["off"])
 
 
@@ -64,7 +64,7 @@ async def test_a_failed_attempt_starts_the_next_at_once() -> None:
     ways = Ways()
     attempts = [ways.refuses("off", ConnectionRefusedError()), ways.answers("on")]
     async with asyncio.timeout(SECONDS):
-        assert await first_to_work(attempts, FAILURES, ways.discard, stagger_seconds=10 * SECONDS) == (
+        assert await first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=10 * SECONDS) == (
             1,
             "on",
         )
@@ -75,13 +75,13 @@ async def test_a_slow_attempt_wins_if_the_others_fail() -> None:
     asyncio.get_running_loop().call_later(0.05, ways.late.set)
     attempts = [ways.silent("slow"), ways.refuses("off", ConnectionRefusedError())]
     async with asyncio.timeout(SECONDS):
-        assert await first_to_work(attempts, FAILURES, ways.discard, stagger_seconds=0.001) == (0, "slow")
+        assert await first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=0.001) == (0, "slow")
 
 
 async def test_a_late_success_is_discarded() -> None:
     ways = Ways()
     attempts = [ways.silent("one"), ways.silent("two")]
-    racing = asyncio.ensure_future(first_to_work(attempts, FAILURES, ways.discard, stagger_seconds=0.001))
+    racing = asyncio.ensure_future(first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=0.001))
     async with asyncio.timeout(SECONDS):
         await until(lambda: len(ways.begun) == 2)
         ways.late.set()
@@ -93,11 +93,11 @@ async def test_if_all_attempts_fail_the_last_error_is_raised() -> None:
     ways = Ways()
     attempts = [ways.refuses(name, ConnectionRefusedError(name)) for name in ("one", "two")]
     with pytest.raises(ConnectionRefusedError, match="two"):
-        await first_to_work(attempts, FAILURES, ways.discard)
+        await first_to_succeed(attempts, FAILURES, ways.discard)
 
 
 async def test_an_unexpected_error_is_raised_at_once() -> None:
     ways = Ways()
     attempts = [ways.refuses("broken", KeyError("oops")), ways.answers("on")]
     with pytest.raises(KeyError, match="oops"):
-        await first_to_work(attempts, FAILURES, ways.discard)
+        await first_to_succeed(attempts, FAILURES, ways.discard)

@@ -1,6 +1,6 @@
 import asyncio
 
-from orchestra.aio.slices import BEHIND_TURNS, SLICE_STEPS, sliced, yield_if_due
+from orchestra.aio.slices import BEHIND_ITERATIONS, SLICE_STEPS, iterate_time_sliced, yield_if_due
 
 
 async def steps_by_turn(work):
@@ -23,7 +23,7 @@ async def steps_by_turn(work):
 
 
 async def count(step, label, steps):
-    async for _ in sliced(range(steps)):
+    async for _ in iterate_time_sliced(range(steps)):
         step(label)
 
 
@@ -56,7 +56,7 @@ async def test_a_cache_keeps_up_with_writers_whose_steps_cost_it_more():
 
     async def write():
         nonlocal unseen
-        async for _ in sliced(range(200)):
+        async for _ in iterate_time_sliced(range(200)):
             unseen += 3
             lags.append(unseen)
             has_work.set()
@@ -72,15 +72,15 @@ async def test_a_cache_keeps_up_with_writers_whose_steps_cost_it_more():
     following = asyncio.ensure_future(follow())
     await asyncio.gather(*(write() for _ in range(100)))
     following.cancel()
-    assert max(lags) <= 3 * SLICE_STEPS * (BEHIND_TURNS + 3)
+    assert max(lags) <= 3 * SLICE_STEPS * (BEHIND_ITERATIONS + 3)
 
 
 async def test_bulk_work_goes_on_beside_a_cache_that_is_behind_and_is_as_before_afterwards():
     async def fill(step):
-        for _ in range(2 * BEHIND_TURNS * SLICE_STEPS):
+        for _ in range(2 * BEHIND_ITERATIONS * SLICE_STEPS):
             await yield_if_due(for_cache=True)
             step("cache")
 
     turns = await steps_by_turn(lambda step: [fill(step), count(step, "bulk", 100 * SLICE_STEPS)])
     counts = [turn.count("bulk") for turn in turns]
-    assert (counts[BEHIND_TURNS + 5], counts[-2]) == (1, SLICE_STEPS)
+    assert (counts[BEHIND_ITERATIONS + 5], counts[-2]) == (1, SLICE_STEPS)

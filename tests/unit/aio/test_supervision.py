@@ -73,7 +73,7 @@ async def test_the_crash_of_an_essential_task_raises() -> None:
     async with within(), Supervisor("test") as supervisor:
         supervisor.start("store", crashes, restart=False)
         with pytest.raises(SupervisedFailure, match="store has failed: the disk is gone"):
-            await supervisor.failed()
+            await supervisor.wait_for_failure()
 
 
 async def test_stop_cancels_newest_first() -> None:

@@ -3,10 +3,10 @@
 import asyncio
 from functools import partial
 
-from orchestra.aio.turns import ACCOUNT, Account, compute_in_thread
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, FlowAccount, compute_in_thread
 
 
-class Named(Account):
+class Named(FlowAccount):
     def __init__(self, name):
         self.name = name
 
@@ -19,7 +19,7 @@ async def test_a_backlog_delays_another_caller_by_one_piece_of_work():
     done = []
 
     async def ask(name):
-        ACCOUNT.set(Named(name))
+        CURRENT_FLOW_ACCOUNT.set(Named(name))
         await compute_in_thread(partial(done.append, name), "line")
 
     await asyncio.gather(*map(ask, "aaaabb"))

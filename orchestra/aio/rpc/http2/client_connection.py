@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from orchestra.aio.batches import BATCH, in_batches
+from orchestra.aio.batches import BATCH_SIZE, call_in_batches
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2.connection import Event, Stream
 from orchestra.aio.http2.errors import StreamFailure
@@ -87,7 +87,7 @@ class ClientConnection(Link):
     @property
     def reads_in_turns(self) -> bool:
         """Only a connection with many calls does: each message wakes another task there."""
-        return len(self.http2.streams) > BATCH
+        return len(self.http2.streams) > BATCH_SIZE
 
     def receive(self, data: bytes) -> None:
         Link.receive(self, data)
@@ -137,7 +137,7 @@ class ClientConnection(Link):
             if stream.owner is not None:
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._written_to)
 
-        in_batches(self.http2.streams.values(), end)
+        call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 
     def handle(self, event: Event) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
@@ -37,7 +37,7 @@ class Handover(asyncio.Protocol):
     async def _hand_over(self) -> None:
         try:
             defer_aiohttp_client()
-            module = await load(f"{__package__}.http1")
+            module = await import_in_thread(f"{__package__}.http1")
         except (ImportError, OSError) as error:
             log.error("cannot serve HTTP/1", error)
             self._transport.abort()

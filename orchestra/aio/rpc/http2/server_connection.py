@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.aio.batches import in_batches
+from orchestra.aio.batches import call_in_batches
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2.connection import Event, Stream
 from orchestra.aio.http2.errors import StreamFailure
@@ -50,7 +50,7 @@ class ServerConnection(Link):
         """Cancels all calls of the connection."""
         self.server.connections.pop(self, None)
         self.server.drained(self)
-        in_batches(self.http2.streams.values(), _drop)
+        call_in_batches(self.http2.streams.values(), _drop)
 
     def _check_alive(self) -> None:
         now = self.loop.time()

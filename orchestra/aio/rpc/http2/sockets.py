@@ -8,7 +8,7 @@ import sys
 from functools import partial
 from typing import Any, Final
 
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.limits import CONNECTIONS_MAX
 from orchestra.base.system.portability import IS_LINUX
 
@@ -71,7 +71,7 @@ async def dial(host: str, port: int) -> socket.socket:
     attempts = [partial(_connected, *each) for each in await _addresses(host, port)]
     if len(attempts) == 1:
         return await attempts[0]()
-    return (await first_to_work(attempts, (OSError,), _close))[1]
+    return (await first_to_succeed(attempts, (OSError,), _close))[1]
 
 
 async def bind(host: str, port: int) -> list[socket.socket]:

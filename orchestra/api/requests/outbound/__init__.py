@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.store.objects import ObjectStore
@@ -35,7 +35,7 @@ class Outbound:
     async def pools(self) -> "Pools":
         """Returns the master's connections."""
         if self._pools is None:
-            module = await load("orchestra.api.requests.outbound.pools")
+            module = await import_in_thread("orchestra.api.requests.outbound.pools")
             self._pools = self._pools or module.Pools(*self._parts, self.front_proxy)
         return self._pools
 

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 
-from orchestra.aio.pipes import PIECE_BYTES, Pipe
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.tunnel import Connection
 from orchestra.base.errors import ApiError, Unavailable
@@ -37,7 +37,7 @@ class Line:
     @property
     def is_quiet(self) -> bool:
         """Whether it is open, and the server has sent nothing that is unread."""
-        return self._inbox.is_quiet
+        return self._inbox.read_would_block
 
     async def connected(self) -> None:
         """Waits until the server has accepted the connection. Raises: ApiError, OSError."""
@@ -84,7 +84,7 @@ class Line:
             self._settled.set()
             while data := await self._connection.read():
                 self._inbox.put(data)
-                await self._inbox.room()
+                await self._inbox.wait_for_room()
             self._inbox.end()
 
 
@@ -102,7 +102,7 @@ class _Socket:
         self._writer = writer
 
     async def read(self) -> bytes:
-        return await self._reader.read(PIECE_BYTES)
+        return await self._reader.read(PIPE_CHUNK_BYTES)
 
     async def write(self, data: bytes) -> None:
         if not self._writer.is_closing():
@@ -129,5 +129,5 @@ async def dial(host: str, port: int) -> AsyncIterator[Connection]:
         late.close()
 
     attempts = [partial(connect, str(each[4][0])) for each in found]
-    with closing((await first_to_work(attempts, (OSError,), discard))[1]) as connection:
+    with closing((await first_to_succeed(attempts, (OSError,), discard))[1]) as connection:
         yield connection

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 import h11
 
 from orchestra.aio.pipes import Pipe
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.outbound.lines import Line, dial
 from orchestra.api.requests.outbound.links import Link, Sending
@@ -244,7 +244,7 @@ class Pools:
 
         try:
             return (
-                await first_to_work([partial(attempt, each) for each in places], (RemoteError,), discard)
+                await first_to_succeed([partial(attempt, each) for each in places], (RemoteError,), discard)
             )[1]
         except RemoteError:
             # The Service may have changed, and then tells more than the failure does.

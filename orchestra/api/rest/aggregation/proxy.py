@@ -5,7 +5,7 @@ from urllib.parse import quote, unquote
 
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import Headers, Request
-from orchestra.aio.turns import ACCOUNT
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.api.requests.outbound.links import Link, Sending
 from orchestra.api.requests.outbound.pools import BROKEN, Pools
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
@@ -27,7 +27,7 @@ async def pass_on(call: Call, pools: Pools, service: UntypedObject, *, is_stream
     request = call.request
     sending = await _sending(call)
     # The server may hang, or call the API itself.
-    ACCOUNT.get().release_seat()
+    CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
         async with pools.exchange(
             aggregated_server(service), sending, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True

@@ -5,7 +5,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.rights import selected_name
@@ -94,7 +94,7 @@ class Aggregator:
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")
-        proxy = await load("orchestra.api.rest.aggregation.proxy")
+        proxy = await import_in_thread("orchestra.api.rest.aggregation.proxy")
         try:
             await proxy.pass_on(call, await self._outbound.pools(), service, is_stream=is_stream)
         except Unavailable:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final, cast
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.objects import selectors
 from orchestra.api.requests.pod_streams import PodStreams
@@ -59,7 +59,7 @@ class Kubelet:
         if call.target.verb != "get":
             raise NotSupported("the pages of a node can only be read")
         if is_log:
-            node_logs = await load("orchestra.api.rest.monitoring.node_logs")
+            node_logs = await import_in_thread("orchestra.api.rest.monitoring.node_logs")
             return cast(Reply | None, await node_logs.answer(call, self._pod_streams))
         stats = await self._usage.Stats(metrics.StatsRequest(name=call.target.name, detail=_DETAILS[page]))
         if page == "healthz":
@@ -70,7 +70,7 @@ class Kubelet:
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
             return await _send_pods(call, encoded)
-        pages = await load("orchestra.api.rest.monitoring.pages")
+        pages = await import_in_thread("orchestra.api.rest.monitoring.pages")
         shown = pages.Pages(
             target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns()
         )

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from orchestra import __version__
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import Reply, json_reply
-from orchestra.aio.slices import in_slices
+from orchestra.aio.slices import run_time_sliced
 from orchestra.aio.turns import compute_in_thread
 from orchestra.api.rest import formats
 from orchestra.api.rest.aggregation.documents import Documents, first_fetch
@@ -234,7 +234,7 @@ async def _packed(pieces: Iterable[bytes], *, is_long: bool = False) -> _Packed:
     steps = _packing(pieces)
     if is_long:
         return await compute_in_thread(partial(finish, steps), "openapi")
-    return await in_slices(steps)
+    return await run_time_sliced(steps)
 
 
 def _packing(pieces: Iterable[bytes]) -> Steps[_Packed]:

@@ -71,6 +71,6 @@ async def deliver(inbox: Pipe, data: bytes, keep_alive: Callable[[], Awaitable[N
     while inbox.is_full:
         try:
             async with asyncio.timeout(_KEEP_ALIVE_SECONDS):
-                await inbox.room()
+                await inbox.wait_for_room()
         except TimeoutError:
             await asyncio.shield(keep_alive())

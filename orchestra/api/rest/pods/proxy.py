@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack
 from typing import Final, cast
 from urllib.parse import quote, unquote
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import ACCOUNT
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_use import in_use
 from orchestra.api.rest.calls import Call
@@ -73,7 +73,7 @@ class Proxy:
         # A request for a port that does not exist wakes nothing.
         _places(call, target, service, slices)
         # The pods that wake may call the API themselves.
-        ACCOUNT.get().release_seat()
+        CURRENT_FLOW_ACCOUNT.get().release_seat()
         async with AsyncExitStack() as stack:
             try:
                 async with asyncio.timeout(HOLD_SECONDS):
@@ -124,6 +124,6 @@ class Proxy:
         asked.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )
-        exchange = await load("orchestra.api.rest.pods.exchange")
+        exchange = await import_in_thread("orchestra.api.rest.pods.exchange")
         await exchange.exchange(call, self._pod_streams, asked, scheme, prefix, address)
         return None

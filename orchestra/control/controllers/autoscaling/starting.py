@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER
@@ -26,6 +26,6 @@ class Autoscaling:
         """Works until it is cancelled."""
         await self._is_used.wait()
         if self.reconciler is None:
-            module = await load("orchestra.control.controllers.autoscaling.reconciler")
+            module = await import_in_thread("orchestra.control.controllers.autoscaling.reconciler")
             self.reconciler = module.AutoscalersReconciler(self._context, self._apis)
         await self.reconciler.run()

@@ -61,7 +61,7 @@ async def run(context: ControllerContext, sleepers: Sleepers, use: ServiceUse) -
         async with Supervisor("sleep", rng=context.objects.rng) as tasks:
             tasks.start("surveys", reconciler.surveys.run)
             tasks.start("controller", Controller("sleep", reconciler, context.settings.workers).run)
-            await tasks.failed()
+            await tasks.wait_for_failure()
     finally:
         for unsubscribe in reconciler.subscriptions:
             unsubscribe()

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import field
 from typing import Final
 
-from orchestra.aio.slices import sliced
+from orchestra.aio.slices import iterate_time_sliced
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.plans.sleep import Answer
@@ -93,8 +93,8 @@ class Surveys:
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_SECONDS + self._use.delay_ms() / 1000):
                 # An answer must cover the last connection that a withdrawn endpoint has got.
-                waits = {node: line.applied() async for node, line in sliced(lines.items())}
-                async for node, applied in sliced(waits.items()):
+                waits = {node: line.applied() async for node, line in iterate_time_sliced(lines.items())}
+                async for node, applied in iterate_time_sliced(waits.items()):
                     await applied
                     unsent.pop(node).send(message)
                 if survey.waiting:

@@ -71,7 +71,7 @@ async def _keep(edge: Edge) -> None:
             await keeper.start()
             tasks.start("keeper", Controller("tls-certificate", keeper, _WORKERS).run)
             tasks.start("standings", Controller("tls-certificate", standings, _WORKERS).run)
-            await tasks.failed()
+            await tasks.wait_for_failure()
 
 
 class _Follower:

@@ -31,4 +31,4 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
             tasks.start("new", status.await_nodes)
             tasks.start("sweep", status.sweep)
-            await tasks.failed()
+            await tasks.wait_for_failure()

@@ -43,7 +43,7 @@ async def look_back(
         response.busiest.extend(await _busiest(history, lifetimes, namespace, since, until))
     found = []
     for encoded in history.timeline.between(since, until):
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
         mark = pb.Mark.FromString(encoded)
         about = Name.in_ref(mark.subject)
         is_own = name in (about, Name.in_ref(mark.application)) or (
@@ -56,7 +56,7 @@ async def look_back(
             found.append(mark)
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
         await lifetimes.drop_deleted_values(mark)
     response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
     response.more_marks = len(found) - len(kept)
@@ -99,7 +99,7 @@ async def _busiest(
     for subject in history.shelf.subjects(with_pods=False):
         kind, its_namespace, name = subject
         if kind in _WORKLOADS and namespace in ("", its_namespace):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             packed = await lifetimes.samples(history.shelf.get(subject), its_namespace, since, until)
             if samples := list(unpack(packed)):
                 whole = merged(samples)

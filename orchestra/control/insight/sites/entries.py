@@ -98,7 +98,7 @@ class EntryChecks:
         for cache in (self._informers.of(kinds.INGRESS), *custom):
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
 
@@ -202,7 +202,7 @@ class EntryChecks:
         statuses = {each["name"]: each for each in status.get("listeners", ())}
         listeners = []
         for given in spec["listeners"]:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             listeners.append(self._listener(obj, given, statuses.get(given["name"], {}), is_ours=is_ours))
         of_listeners = [each for listener in listeners for each in listener.observations]
         # A Gateway that is not programmed because of one listener may still serve the others.
@@ -269,7 +269,7 @@ class EntryChecks:
         if not spec.get("parentRefs"):
             entry.observations.append(Observation(pb.BAD, "It has no parentRefs, so no Gateway serves it."))
         for parent in spec.get("parentRefs", ()):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) != (GROUP, GATEWAY):
                 continue
             key = _parent_key(parent, name.namespace)

@@ -46,7 +46,7 @@ class ProxyPolicies:
         isolating = []
         # Policies only add up, so they can be evaluated one at a time.
         for name in names:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
             judge = partial(World([policy], (), () if system is None else [system]).verdict, connection)
@@ -65,7 +65,7 @@ class ProxyPolicies:
         if namespace not in self._selections:
             selections = self._selections[namespace] = PolicySelections()
             for name in self._policies.names(namespace):
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
                 selections.policy_changed(None, self._policies.get(namespace, name))
         return self._selections[namespace]
 

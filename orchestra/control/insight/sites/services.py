@@ -116,7 +116,7 @@ class ServiceChecks:
         if service.spec.selector and service.spec.type != "ExternalName":
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     judged.append((pod, states.of_pod(pod, self._now_ns)))
         return judged
@@ -146,7 +146,7 @@ class ServiceChecks:
 
     async def of_backend(self, backend: Backend, *, is_proxied: bool) -> Observation:
         """Checks the backend of a rule. `is_proxied` says that the requests come from Orchestra's proxy."""
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
         if (known := self._backends.get((backend, is_proxied))) is None:
             found = await self._of_backend(backend, is_proxied)
             if found.cause is Cause.SCALED_TO_ZERO:
@@ -173,7 +173,7 @@ class ServiceChecks:
 
     async def _of_port(self, service: core.Service, port: core.ServicePort | None) -> Observation:
         """Checks one port, or with None a Service that has no ports."""
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
         namespace = service.metadata.namespace
         if service.spec.type == "ExternalName":
             return Observation(
@@ -300,13 +300,13 @@ class ServiceChecks:
             index = self._workloads[namespace] = LabelIndex[Name]()
             for kind in _WORKLOADS:
                 for name in self._informers.of(kind).names(namespace):
-                    await yield_if_due(for_answer=True)
+                    await yield_if_due(for_response=True)
                     if (found := self._informers.find(kind, namespace, name)) is not None:
                         index.add(Name.of(found), namespace, dict(found.spec.template.metadata.labels))
         selector = selector_from_map(service.spec.selector)
         workloads = []
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             found = self._informers.find(each.workload, namespace, each.name) if each.workload else None
             if found is not None and selector.matches(found.spec.template.metadata.labels):
                 workloads.append(found)

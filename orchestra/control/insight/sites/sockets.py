@@ -54,7 +54,7 @@ class SocketCache:
     async def keep_only(self, pods: Collection[PodId]) -> None:
         """Forgets all other pods."""
         for pod in tuple(self._asked):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if pod not in pods:
                 del self._asked[pod]
                 self._measured.pop(pod, None)
@@ -65,14 +65,14 @@ class SocketCache:
         outdated: defaultdict[str, list[PodId]] = defaultdict(list)
         oldest: dict[str, float] = {}
         for pod in pods:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             asked = self._asked.get(pod, -float("inf"))
             if asked + max_age_seconds <= now and self._hub.session(pod.node) is not None:
                 outdated[pod.node].append(pod)
                 oldest[pod.node] = min(asked, oldest.get(pod.node, now))
         started = []
         for node in sorted(oldest, key=oldest.__getitem__)[:NODES_MAX]:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             if (session := self._hub.session(node)) is not None:
                 self._asked.update(dict.fromkeys(outdated[node], now))
                 query = asyncio.create_task(self._ask(session, outdated[node]))

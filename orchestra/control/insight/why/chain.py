@@ -101,7 +101,7 @@ class Chain:
     async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
         judged = []
         for pod in pods:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             judged.append((pod, states.of_pod(pod, self._now_ns)))
         return judged
 

@@ -75,7 +75,7 @@ async def advise(objects: ObjectStore, usage: Any, rights: Rights, pod: core.Pod
     reading = Reading(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
     try:
         (result,) = await ask(
-            reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, line="insight")
+            reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
     except TooLarge:
         return None

@@ -98,7 +98,7 @@ class SiteChain(Chain):
         """Reads the sockets of the Services' pods."""
         pods = set()
         for service in services:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             pods.update(await self._services.pods_to_probe(service))
         await self._sockets.refresh(pods, _SOCKETS_SECONDS, ANSWER_SECONDS)
 
@@ -124,7 +124,7 @@ class SiteChain(Chain):
         """Checks the backends of some rules. The worst one is first."""
         first_rules: dict[Backend, Rule] = {}
         for rule in rules:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             for backend in rule.backends:
                 first_rules.setdefault(backend, rule)
         found = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
@@ -162,7 +162,7 @@ class SiteChain(Chain):
             names = self._informers.of(kinds.SERVICE).names(name.namespace)[:_NAMES_COMPARED_MAX]
             similar = []
             for other in names:
-                await yield_if_due(for_answer=True)
+                await yield_if_due(for_response=True)
                 similar += difflib.get_close_matches(name.name, [other])
             if similar:
                 step.text += f" Did you mean {' or '.join(similar[:3])}?"
@@ -209,7 +209,7 @@ class SiteChain(Chain):
         labels: Mapping[str, str] = (obj if kind_of(obj) is kinds.POD else obj.spec.template).metadata.labels
         services: dict[str, core.Service] = {}
         for name in self._informers.of(kinds.SERVICE).names(namespace):
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             service = self._find(kinds.SERVICE, namespace, name)
             if service is not None and selects(service, labels) and len(services) < _SHOWN_MAX:
                 services[name] = service
@@ -246,7 +246,7 @@ async def _fits(entry: Entry, url: Url) -> list[tuple[Rule, Fit]] | None:
     of_route = None if entry.hosts is None else rank_of(entry.hosts)
     fits: list[tuple[Rule, Fit]] | None = None
     for rule in entry.rules:
-        await yield_if_due(for_answer=True)
+        await yield_if_due(for_response=True)
         rank = rank_of(rule.hosts) if entry.hosts is None else of_route
         if rank is not None:
             fits = fits or []

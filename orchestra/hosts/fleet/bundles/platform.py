@@ -4,7 +4,7 @@ import sys
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
-from orchestra.aio.python_programs import linux_markers, wheel_systems
+from orchestra.aio.python_programs import linux_markers, wheel_platform_tags
 from orchestra.base.records import dataclass
 
 
@@ -34,7 +34,7 @@ class Platform:
 
     def systems(self) -> list[str]:
         """Returns the platform tags of the wheels that run on this platform, the best first."""
-        return wheel_systems(self.arch, self.libc, self.libc_version)
+        return wheel_platform_tags(self.arch, self.libc, self.libc_version)
 
     def tags(self) -> frozenset[Tag]:
         name = f"cp{self.python[0]}{self.python[1]}"

@@ -10,7 +10,7 @@ import tarfile
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.python_programs import pip, python
+from orchestra.aio.python_programs import run_pip, run_python
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import processor
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, short_hash
@@ -63,7 +63,7 @@ async def _fetch(channel: str, platform: Platform, folder: Path, place: Workplac
     words += [str(folder), *await _rattler(place)]
     try:
         async with asyncio.timeout(_FETCH_S):
-            failure = await python("-m", "orchestra.hosts.fleet.bundles.conda", *words)
+            failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *words)
     except TimeoutError:
         failure = f"it takes more than {_FETCH_S // 60} minutes"
     if failure:
@@ -85,7 +85,7 @@ async def _rattler(place: Workplace) -> list[str]:
     if not folder.exists():
         made = place.new_path()
         words = "--only-binary=:all:", f"--target={made}", _RATTLER
-        if failure := await pip("install", *words, needed_by="a Python for hosts"):
+        if failure := await run_pip("install", *words, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
         place.keep(made, folder, 2)
     return [str(folder)]

@@ -17,7 +17,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import Version
 
 from orchestra import __version__
-from orchestra.aio.python_programs import pip
+from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import File, short_hash
@@ -124,7 +124,7 @@ async def _build(checkout: Path, place: Workplace) -> Path:
     place.say(f"pip builds a wheel of {checkout}")
     folder = place.new_path()
     words = "--no-deps", f"--wheel-dir={folder}", str(checkout)
-    if failure := await pip("wheel", *words, needed_by=str(checkout)):
+    if failure := await run_pip("wheel", *words, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")
     (wheel,) = folder.glob("*.whl")
     return wheel

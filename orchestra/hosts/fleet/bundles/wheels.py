@@ -16,7 +16,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.tags import Tag, parse_tag
 from packaging.utils import canonicalize_name
 
-from orchestra.aio.python_programs import pip
+from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, File, Part, pack, short_hash
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
@@ -149,7 +149,7 @@ async def _download(requirements: Sequence[str], platform: Platform, place: Work
     folder = place.new_path()
     words = (f"--dest={wheels}", *options, *wanted)
     what = f"a bundle for {platform}"
-    if failure := await pip("download", *words, needed_by=what, markers=platform.markers()):
+    if failure := await run_pip("download", *words, needed_by=what, markers=platform.markers()):
         raise OrchestraError(_explained(failure, platform))
     await asyncio.to_thread(_extract, wheels, folder)
     if missing := _closure(requirements, platform, [str(folder)], platform.tags())[1]:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.racing import first_to_work
+from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Code, Tls
 from orchestra.aio.rpc.limits import Keepalive
@@ -109,7 +109,7 @@ class Connection:
             ways = [endpoint.channel.connected for endpoint in order]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
-                    first, _ = await first_to_work(ways, _UNREACHED)
+                    first, _ = await first_to_succeed(ways, _UNREACHED)
                 self._at = self._endpoints.index(order[first])
             except _UNREACHED as error:
                 log.debug("no etcd member answers", why=error)

@@ -94,7 +94,7 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_all_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            await yield_if_due(for_answer=True)
+            await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
             except UnreadableObject:

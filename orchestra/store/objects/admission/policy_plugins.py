@@ -3,7 +3,7 @@
 from contextlib import suppress
 from functools import partial
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.turns import compute_in_thread
 from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
@@ -26,7 +26,7 @@ class PolicyReviewer(Reviewer):
         return any(each.match.form(attributes) for each in attributes.configured.derived(in_force))
 
     async def validate(self, attributes: Attributes) -> None:
-        review = (await load("orchestra.store.objects.admission.policy_review")).Review(
+        review = (await import_in_thread("orchestra.store.objects.admission.policy_review")).Review(
             attributes, self._objects
         )
         for policy in attributes.configured.derived(in_force):
@@ -45,7 +45,7 @@ class CompiledExpressions(Plugin):
     async def mutate(self, request: Request) -> None:
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
-            compiling = await load("orchestra.objects.expressions.compiling")
+            compiling = await import_in_thread("orchestra.objects.expressions.compiling")
             # The validation reports that.
             with suppress(compiling.TooMuch):
                 await compute_in_thread(partial(compiling.compile_all, obj), "compiling")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.aio.pipes import PIECE_BYTES
+from orchestra.aio.pipes import PIPE_CHUNK_BYTES
 from orchestra.api.rest.pods import spdy
 from orchestra.api.rest.pods.commands import newest_size
 from orchestra.api.rest.pods.spdy_link import STREAMS_MAX, SpdyLink, Wire
@@ -75,7 +75,7 @@ def test_damaged_bytes_raise_nothing_but_spdy_error(changes, block):
 async def test_a_link_bounds_its_streams_and_stops_reading_for_a_full_one():
     shared, channels, sent = packer(), [], []
     incoming = [b"".join(opening(shared, 2 * number + 1) for number in range(STREAMS_MAX + 1))]
-    incoming += [spdy.data_frame(1, bytes(PIECE_BYTES), False)] * 3
+    incoming += [spdy.data_frame(1, bytes(PIPE_CHUNK_BYTES), False)] * 3
 
     async def read():
         return incoming.pop(0) if incoming else b""

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.aio.turns import ACCOUNT
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.base.errors import TooManyRequests
 from orchestra.objects.kinds import FLOW_SCHEMA
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
@@ -133,7 +133,7 @@ async def test_a_full_queue_is_one_flows_own_and_an_operators_start_fits_into_it
 async def test_requests_that_wait_for_something_else_give_up_their_seats():
     async def hang(tells):
         if tells:
-            ACCOUNT.get().release_seat()
+            CURRENT_FLOW_ACCOUNT.get().release_seat()
         await asyncio.Event().wait()
 
     flows = control((HOT, REJECTING), (QUIET, queuing(borrowingLimitPercent=0)))

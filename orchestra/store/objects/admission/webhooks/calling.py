@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import field
 from typing import Final, NamedTuple
 
-from orchestra.aio.turns import ACCOUNT, Turns, compute_in_thread_if
+from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.base.offloading import LONG_BYTES
@@ -57,7 +57,7 @@ class Calls:
 
     def __init__(self, remote: Remote, rng: random.Random) -> None:
         self.records: dict[Key, Record] = {}
-        self._turns = Turns()
+        self._turns = LongStepPacer()
         self._remote = remote
         self._rng = rng
 
@@ -116,7 +116,7 @@ class Calls:
         ends = _now() + seconds
         uid = uuid4_of(self._rng.getrandbits(128))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
-        ACCOUNT.get().release_seat()
+        CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             async with asyncio.timeout(seconds):
                 await record.turns.acquire()

@@ -6,7 +6,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from orchestra.aio.loading import load
+from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import ApiError, BadRequest, Invalid
 from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.kinds.resources import Resource
@@ -147,7 +147,7 @@ async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
         return None
     if not hook.spec.matchConditions:
         return form
-    expressions = await load("orchestra.store.objects.admission.expressions")
+    expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         held = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
     if isinstance(held, str) and not hook.fails_open and attributes.author.patience is None:
