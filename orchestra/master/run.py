@@ -8,10 +8,10 @@ from functools import partial
 
 from orchestra.aio import notify
 from orchestra.aio.collector import CycleCollector
+from orchestra.aio.loop_monitor import LoopMonitor
 from orchestra.aio.memory import share_one_heap
-from orchestra.aio.slices import use_timed_budgets
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turn_watch import LoopMonitor
+from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.deflection import Deflection

@@ -3,6 +3,9 @@
 # Old path: today's path. A package takes its modules along, unless a longer row names them.
 MOVED = {
     "orchestra.access": "orchestra.security.access",
+    "orchestra.aio.slices": "orchestra.aio.time_slicing",
+    "orchestra.aio.turn_watch": "orchestra.aio.loop_monitor",
+    "orchestra.aio.turns": "orchestra.aio.long_work",
     "orchestra.apiserver": "orchestra.api.grpc",
     "orchestra.apiserver.agents": "orchestra.control.agents",
     "orchestra.apiserver.agents.service": "orchestra.api.grpc.agent_service",

@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.store.parts import ALL_PARTS, METADATA, SPEC, changed_parts

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Literal, NamedTuple, Protocol
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass

@@ -13,7 +13,7 @@ from typing import Final
 
 import yaml
 
-from orchestra.aio.turn_watch import BUCKET_BOUNDS_SECONDS
+from orchestra.aio.loop_monitor import BUCKET_BOUNDS_SECONDS
 from scripts.cost_fuzzer.masters import CLOCKS, Masters, Reading, running_masters
 from scripts.cost_fuzzer.search import KNOWN, SMALL, Input, Search
 from scripts.cost_fuzzer.sending import Sender, Sent

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import aiohttp
 
-from orchestra.aio.turn_watch import THRESHOLD_VARIABLE
+from orchestra.aio.loop_monitor import THRESHOLD_VARIABLE
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.client import Client, Credentials
 from orchestra.hosts.local.cluster import LocalCluster

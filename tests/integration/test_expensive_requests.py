@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns

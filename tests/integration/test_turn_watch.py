@@ -7,8 +7,8 @@ import time
 import pytest
 import uvloop
 
+from orchestra.aio.loop_monitor import THRESHOLD_VARIABLE, LoopMonitor
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turn_watch import THRESHOLD_VARIABLE, LoopMonitor
 from orchestra.base.errors import UsageError
 
 

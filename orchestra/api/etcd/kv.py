@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from functools import partial
 
+from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
 from orchestra.aio.rpc.services import encoded
-from orchestra.aio.turns import compute_in_thread, compute_in_thread_if
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
 from orchestra.api.etcd.header import Headers

@@ -3,8 +3,8 @@
 from hashlib import sha256
 from typing import Final, Protocol
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.errors import (
     INVALID_DOWNGRADE_TARGET,

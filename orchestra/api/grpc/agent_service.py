@@ -17,7 +17,7 @@ from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE
 from orchestra.aio.rpc.metadata import FORWARDED_BY, HELD, LOST_MASTER, RELAY, WANTS_RELAY
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import encoded
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
 from orchestra.api.grpc.leader_watch import Changed as Changed
 from orchestra.api.grpc.leader_watch import LeaderWatch

@@ -22,8 +22,8 @@ from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.aio.loop_monitor import LoopMonitor
     from orchestra.aio.prometheus import Metrics
-    from orchestra.aio.turn_watch import LoopMonitor
 
 REGISTRY: Final = kinds.REGISTRY.encode()
 DETOURS_MAX: Final = 100

@@ -5,9 +5,9 @@ from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.form import Form
 from orchestra.api.grpc.naming import form_for

@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.aio.prometheus import Metrics, add_process_metrics
 from orchestra.aio.rpc.server import RpcServer
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub

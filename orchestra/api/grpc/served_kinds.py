@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Any
 
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.api.grpc.naming import custom_named, no_such_resource
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest

@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.descriptor import Descriptor, MethodDescriptor
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.contract import Code, Context, Method
 from orchestra.aio.rpc.status import abort
-from orchestra.aio.turns import compute_in_thread
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 

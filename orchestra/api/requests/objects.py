@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, cast
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.paging import ITEM_OVERHEAD_BYTES
 from orchestra.base.errors import BadRequest, Expired, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.objects import page_within, selectors
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages

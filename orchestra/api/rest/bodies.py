@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 from orchestra.base.offloading import weight
 

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import Headers, Reply, Request
-from orchestra.aio.slices import yield_if_due
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled

@@ -9,8 +9,8 @@ from typing import Any, Final, TypeVar
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.api.requests.insight import Insight
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call

@@ -7,8 +7,8 @@ from typing import Any, Final, cast
 
 from google.protobuf.message import Message
 
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import compute_in_thread
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type

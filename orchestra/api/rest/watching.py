@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.slices import yield_if_due
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, revision_of
 from orchestra.api.rest import formats

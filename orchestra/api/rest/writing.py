@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.objects import shown_after_delete
 from orchestra.api.rest.bodies import SMALL_BYTES
 from orchestra.api.rest.calls import Call

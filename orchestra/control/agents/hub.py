@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.slices import yield_if_due
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.outbox import Outbox

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject

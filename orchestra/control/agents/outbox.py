@@ -7,7 +7,7 @@ from itertools import count, repeat
 from typing import Final
 
 from orchestra.aio.rpc.server import end_call
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.varint import varint

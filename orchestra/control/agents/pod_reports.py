@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import (
     ApiError,
     Conflict,

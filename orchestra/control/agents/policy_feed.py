@@ -11,8 +11,8 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.slices import yield_if_due
-from orchestra.aio.turns import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions

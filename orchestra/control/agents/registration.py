@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, UntypedObject

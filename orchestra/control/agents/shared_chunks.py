@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
 from orchestra.control.controllers.plans.endpoints import SERVICE_NAME_LABEL

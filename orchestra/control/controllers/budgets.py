@@ -1,6 +1,6 @@
 """The disruption controller: keeps the status of PodDisruptionBudgets."""
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,

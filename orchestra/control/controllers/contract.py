@@ -4,7 +4,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import field
 from typing import Protocol, TypeVar
 
-from orchestra.aio.slices import is_bulk_work_waiting
+from orchestra.aio.time_slicing import is_bulk_work_waiting
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
 from orchestra.base.records import dataclass

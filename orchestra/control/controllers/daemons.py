@@ -1,6 +1,6 @@
 """The DaemonSet controller. It plans again only for the nodes on which something has changed."""
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,

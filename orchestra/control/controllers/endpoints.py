@@ -10,7 +10,7 @@ from dataclasses import field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.slices import run_time_sliced
+from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.base.token_bucket import Pace

@@ -4,7 +4,7 @@ For a Service with a selector, it fills the Endpoints from the slices. For any o
 Endpoints into slices. It has a queue of its own, so that agents never wait for it.
 """
 
-from orchestra.aio.slices import run_time_sliced
+from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.token_bucket import Pace
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of

@@ -5,7 +5,7 @@ It acts as soon as the connection of an agent closes. It writes a Node only when
 
 from functools import partial
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS

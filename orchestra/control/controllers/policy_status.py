@@ -4,7 +4,7 @@ import copy
 from functools import partial
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.writes import OwnWrites

@@ -3,7 +3,7 @@
 from dataclasses import field
 from weakref import WeakSet
 
-from orchestra.aio.slices import iterate_time_sliced, run_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced, run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import (

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping
 
-from orchestra.aio.slices import run_time_sliced, yield_if_due
+from orchestra.aio.time_slicing import run_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.steps import batches
 from orchestra.control.controllers.contract import (

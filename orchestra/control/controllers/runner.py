@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.aio.slices import iterate_time_sliced, yield_if_due
+from orchestra.aio.time_slicing import iterate_time_sliced, yield_if_due
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND

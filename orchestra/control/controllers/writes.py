@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
 from typing import Generic, TypeVar
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
 from orchestra.control.controllers.plans.job_pods import is_over, is_tracked
 from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of

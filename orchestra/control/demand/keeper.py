@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass

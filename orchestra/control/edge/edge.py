@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Generic, ParamSpec
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.controllers.contract import ControllerContext, Key
 from orchestra.control.edge.proxies import Proxies

@@ -7,8 +7,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequen
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.control.insight import states
 from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls

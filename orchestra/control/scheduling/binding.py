@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger

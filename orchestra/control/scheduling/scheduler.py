@@ -5,8 +5,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 
-from orchestra.aio.slices import yield_if_due
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.binding import Binder

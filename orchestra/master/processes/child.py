@@ -23,8 +23,8 @@ import uvloop
 from orchestra import __version__
 from orchestra.aio.collector import CycleCollector
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.loop_monitor import LoopMonitor
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turn_watch import LoopMonitor
 from orchestra.aio.waiting import first_of
 from orchestra.base import log as logs
 from orchestra.base.errors import OrchestraError

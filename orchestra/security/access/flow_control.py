@@ -7,8 +7,8 @@ import types
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from typing import Any, Final, TypeVar
 
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
 from orchestra.security.auth.flows.classes import Classes, FlowClass

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final, Self
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import REGISTRY, Kind
 from orchestra.pb import trust_v1_pb2 as pb

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Protocol, Self
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
 from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.keyindex import in_range, prefix_end

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from orchestra.aio.slices import yield_if_due
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooLarge, invalid, too_many_values
 from orchestra.base.offloading import LONG_BYTES

@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.memory import release_memory_soon
-from orchestra.aio.turns import compute_in_thread_if
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.pb import meta

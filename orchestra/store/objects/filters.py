@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter

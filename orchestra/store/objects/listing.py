@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import POD, Kind, UntypedObject

@@ -10,7 +10,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.objects.codec.excerpts import excerpter

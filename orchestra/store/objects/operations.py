@@ -6,7 +6,7 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from orchestra.aio.turns import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
 from orchestra.base.records import dataclass
 from orchestra.objects.generic import lifecycle, strict

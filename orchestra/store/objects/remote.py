@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.aggregation import GROUP_HEADER, USER_HEADER

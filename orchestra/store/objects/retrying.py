@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.model import KeyValue

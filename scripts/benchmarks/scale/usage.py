@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from orchestra.aio.turn_watch import BUCKET_BOUNDS_SECONDS
+from orchestra.aio.loop_monitor import BUCKET_BOUNDS_SECONDS
 from orchestra.hosts.local.process import descendants
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
 from scripts.benchmarks.scale.api import Api, CallFailed

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from orchestra.aio.slices import SLICE_STEPS
+from orchestra.aio.time_slicing import SLICE_STEPS
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta
 from orchestra.store.cache import ObjectCache

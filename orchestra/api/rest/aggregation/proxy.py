@@ -3,9 +3,9 @@
 from typing import Final
 from urllib.parse import quote, unquote
 
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import Headers, Request
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.api.requests.outbound.links import Link, Sending
 from orchestra.api.requests.outbound.pools import BROKEN, Pools
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call

@@ -10,10 +10,10 @@ from itertools import chain, groupby
 from typing import Any, Final, NamedTuple
 
 from orchestra import __version__
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import Reply, json_reply
-from orchestra.aio.slices import run_time_sliced
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.api.rest import formats
 from orchestra.api.rest.aggregation.documents import Documents, first_fetch
 from orchestra.api.rest.calls import Call, Route

@@ -10,8 +10,8 @@ from typing import Final, cast
 from urllib.parse import quote, unquote
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_use import in_use
 from orchestra.api.rest.calls import Call

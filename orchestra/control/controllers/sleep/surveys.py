@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import field
 from typing import Final
 
-from orchestra.aio.slices import iterate_time_sliced
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.plans.sleep import Answer

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from dataclasses import field
 from functools import partial
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.turns import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.contract import Key, key_of

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-from orchestra.aio.turns import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of

@@ -3,7 +3,7 @@
 import math
 from typing import Final
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.history.lifetimes import Lifetimes
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, Subject, merged, unpack

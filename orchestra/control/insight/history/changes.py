@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Final
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.steps import batches
 from orchestra.control.insight.history.series import Shelf
 from orchestra.control.insight.history.timeline import Timeline

@@ -10,7 +10,7 @@ from dataclasses import field, replace
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.facts import GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, Json

@@ -3,8 +3,8 @@
 from functools import cached_property, partial
 from typing import Final
 
-from orchestra.aio.slices import yield_if_due
-from orchestra.aio.turns import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.board import Sources
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import Observation

@@ -9,7 +9,7 @@ from dataclasses import field, replace
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.insight import states

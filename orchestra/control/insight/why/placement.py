@@ -5,7 +5,7 @@ from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, ClassVar, Final
 
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
 from orchestra.control.insight.rights import Rights, listing
 from orchestra.control.scheduling.advice.words import as_sentence

@@ -8,7 +8,7 @@ import difflib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import NotFound
 from orchestra.control.agents.usage import ANSWER_SECONDS
 from orchestra.control.insight.addresses import selects

@@ -8,7 +8,7 @@ updated and deleted. Writes that arrive at the same moment may together exceed a
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.aio.slices import yield_if_due
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.objects import kinds
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.keyindex import prefix_end

@@ -5,7 +5,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import ClassVar, Final, TypeVar
 
-from orchestra.aio.turns import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.records import dataclass

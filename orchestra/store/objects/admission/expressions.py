@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.objects.cel import QUICK_COST, AccessCheck, Authorizer, Budget, Decision
 from orchestra.objects.expressions.compiling import (
     Compiled,

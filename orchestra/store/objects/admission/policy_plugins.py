@@ -4,7 +4,7 @@ from contextlib import suppress
 from functools import partial
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.turns import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread
 from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_ADMISSION_POLICY,

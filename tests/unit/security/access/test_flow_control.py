@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.base.errors import TooManyRequests
 from orchestra.objects.kinds import FLOW_SCHEMA
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS

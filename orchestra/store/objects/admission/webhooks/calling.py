@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import field
 from typing import Final, NamedTuple
 
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.base.offloading import LONG_BYTES

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from orchestra.aio.turns import CURRENT_FLOW_ACCOUNT, FlowAccount, compute_in_thread
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount, compute_in_thread
 
 
 class Named(FlowAccount):

@@ -1,6 +1,6 @@
 import asyncio
 
-from orchestra.aio.slices import BEHIND_ITERATIONS, SLICE_STEPS, iterate_time_sliced, yield_if_due
+from orchestra.aio.time_slicing import BEHIND_ITERATIONS, SLICE_STEPS, iterate_time_sliced, yield_if_due
 
 
 async def steps_by_turn(work):
