@@ -1,6 +1,6 @@
 """Tells the leader's overview what only the assembled master knows: its group and its backups."""
 
-from orchestra.control.insight.board import Masters
+from orchestra.control.insight.sources import Masters
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings
 

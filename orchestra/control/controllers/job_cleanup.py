@@ -8,7 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until_date
 from orchestra.control.controllers.plans.cron_jobs import is_recorded
-from orchestra.control.controllers.plans.job_pods import is_tracked, untrack
+from orchestra.control.controllers.plans.job_tracking import is_tracked, untrack
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.writes import delete_options, unless_gone
 from orchestra.objects.kinds import CRON_JOB, JOB, POD

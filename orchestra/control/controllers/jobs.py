@@ -19,7 +19,8 @@ from orchestra.control.controllers.contract import (
     until_date,
 )
 from orchestra.control.controllers.plans import job_pods
-from orchestra.control.controllers.plans.job_pods import Streak, is_over, is_tracked
+from orchestra.control.controllers.plans.job_pods import Streak
+from orchestra.control.controllers.plans.job_tracking import is_over, is_tracked, track, untrack
 from orchestra.control.controllers.plans.jobs import JobPlan, plan
 from orchestra.control.controllers.plans.ownership import Claim, claim, controller_of
 from orchestra.control.controllers.plans.pods import PodActions, is_active, pod_matters
@@ -114,7 +115,7 @@ class JobsReconciler:
         """Adopts and releases pods, and gives active ones the finalizer. Returns whether it did any."""
         bare = [*pods.adopt] or [pod for pod in pods.owned if is_active(pod) and not is_tracked(pod)]
         await self._dependents.claim(job, pods)
-        await all_of([partial(self._writes.mutate, key_of(job), pod, job_pods.track) for pod in bare])
+        await all_of([partial(self._writes.mutate, key_of(job), pod, track) for pod in bare])
         return bool(bare or pods.release)
 
     def _memory(self, job: batch.Job) -> _Memory:
@@ -157,7 +158,7 @@ class JobsReconciler:
             raise error
 
     async def _untrack(self, job: batch.Job, pod: core.Pod) -> None:
-        await unless_gone(self._writes.mutate(key_of(job), pod, job_pods.untrack))
+        await unless_gone(self._writes.mutate(key_of(job), pod, untrack))
 
     async def _stop(self, job: batch.Job, pod: core.Pod) -> None:
         """Deletes a pod without counting it, unless it has just ended by itself.

@@ -9,8 +9,9 @@ from orchestra.base.errors import ApiError, BadRequest, Conflict
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
-from orchestra.control.controllers.plans.copies import failovers, plan, replicas, together
+from orchestra.control.controllers.plans.copies import failovers, replicas, together
 from orchestra.control.controllers.plans.copies.model import Commands, Run, Seen, Stop, Trouble, Wait, Write
+from orchestra.control.controllers.plans.copies.planner import plan
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.volume_sights import Memory, VolumeSights, WhyUnplaced
 from orchestra.control.controllers.writes import OwnWrites, unless_gone

@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
-from orchestra.control.controllers.plans.job_pods import is_over, is_tracked
+from orchestra.control.controllers.plans.job_tracking import is_over, is_tracked
 from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of
 from orchestra.objects.policies.budgets import mark_disrupted
 from orchestra.pb import meta

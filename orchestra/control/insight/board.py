@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
@@ -12,10 +12,9 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.pod_selections import PodSelections
 from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.census import Census
+from orchestra.control.insight.sources import Masters, Sources
 from orchestra.objects import kinds
 from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.findings.finding import Finding
@@ -28,7 +27,6 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.edge import Edge
     from orchestra.control.insight.sites.monitor import SiteMonitor, SiteProblem
 
 LOADS_SECONDS: Final = 5.0
@@ -46,27 +44,6 @@ _LINGER_SECONDS: Final = 60.0
 # The findings about more machines than this are made in a thread.
 _FEW_MACHINES: Final = 200
 _MACHINES: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
-
-
-@dataclass(frozen=True, slots=True)
-class Masters:
-    """What the master that leads knows of the masters."""
-
-    own_name: str
-    # Returns all masters, or none if they keep their data in etcd.
-    members: Callable[[], Sequence[api.ClusterMember]] = tuple
-    # Returns when the last scheduled backup was taken: 0 before the first, None if none are scheduled.
-    last_backup: Callable[[], Awaitable[int | None]] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Sources:
-    """The parts of the control plane that the overview and the explanations read."""
-
-    hub: AgentHub
-    selections: PodSelections
-    # Returns the controllers of routes, or None while the cluster has had no routes.
-    edge: "Callable[[], Edge | None]"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
-from orchestra.control.insight.board import Board, Masters, Sources
+from orchestra.control.insight.board import Board
 from orchestra.control.insight.history.answers import look_back
 from orchestra.control.insight.history.marking import Marker
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.sampling import Sampler
 from orchestra.control.insight.overview import overview
 from orchestra.control.insight.rights import Rights
+from orchestra.control.insight.sources import Masters, Sources
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

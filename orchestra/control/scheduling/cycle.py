@@ -12,15 +12,14 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.node_sets import NodeSet, members, union
 from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.plugins import (
+from orchestra.control.scheduling.plugins import affinity, volumes
+from orchestra.control.scheduling.plugins.contract import Bar, Candidates
+from orchestra.control.scheduling.plugins.registry import (
     FILTERS_OF_NEIGHBOURS,
     FILTERS_OF_NODE,
     FILTERS_OF_ROOM,
     SCORES,
-    affinity,
-    volumes,
 )
-from orchestra.control.scheduling.plugins.contract import Bar, Candidates
 from orchestra.control.scheduling.room import Rooms, shortages
 from orchestra.control.scheduling.rules import NO_RULES
 from orchestra.control.scheduling.search import Search

@@ -7,7 +7,7 @@ from typing import Final
 
 from orchestra.control.scheduling.node_sets import NodeSet
 from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.plugins import FILTERS_OF_ROOM
+from orchestra.control.scheduling.plugins.registry import FILTERS_OF_ROOM
 from orchestra.control.scheduling.shape import PodShape
 from orchestra.control.scheduling.view import ClusterView
 

@@ -8,8 +8,8 @@ from itertools import accumulate
 
 from orchestra.control.scheduling.node_sets import NodeSet
 from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.plugins import SCORES
 from orchestra.control.scheduling.plugins.contract import Candidates
+from orchestra.control.scheduling.plugins.registry import SCORES
 
 
 def _ladders(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:

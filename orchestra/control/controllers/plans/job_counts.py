@@ -15,8 +15,8 @@ from orchestra.control.controllers.plans.job_pods import (
     earlier_failures,
     ending_of,
     index_of,
-    is_tracked,
 )
+from orchestra.control.controllers.plans.job_tracking import is_tracked
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch, core

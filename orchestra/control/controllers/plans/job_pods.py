@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from enum import Enum
 
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.pods import is_active, is_deleting, is_finished, pod_from_template
+from orchestra.control.controllers.plans.job_tracking import is_over, track
+from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.workloads import jobs
@@ -54,40 +55,11 @@ class Ending:
         return counted + self.counts_as_failed, ignored + (self.verdict is Verdict.IGNORE)
 
 
-def is_tracked(pod: core.Pod) -> bool:
-    """Whether the pod has the finalizer that keeps it until it is counted."""
-    return jobs.TRACKING in pod.metadata.finalizers
-
-
-def track(pod: core.Pod) -> bool:
-    """Adds the finalizer in place. Returns False if the pod has it already, or is being deleted."""
-    if is_tracked(pod) or is_deleting(pod):
-        return False
-    pod.metadata.finalizers.append(jobs.TRACKING)
-    return True
-
-
-def untrack(pod: core.Pod) -> bool:
-    """Removes the finalizer, in place; False if it is not there."""
-    if not is_tracked(pod):
-        return False
-    pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING]
-    return True
-
-
 def mark_stopped(pod: core.Pod) -> bool:
     """Marks a pod that its Job is about to delete, in place; False if it has ended first."""
     if is_active(pod):
         pod.metadata.annotations[STOPPED] = "true"
     return is_active(pod)
-
-
-def is_over(pod: core.Pod) -> bool:
-    """Whether the pod has finished, or is deleted and kept only by finalizers.
-
-    In the second case the Job must not wait, because an agent may never report the pod's end.
-    """
-    return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)
 
 
 def keeps_its_place(job: batch.Job, pod: core.Pod) -> bool:

@@ -10,14 +10,8 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans import job_counts
 from orchestra.control.controllers.plans.job_counts import STEP_MAX, Tally
 from orchestra.control.controllers.plans.job_outcomes import Decision, decide
-from orchestra.control.controllers.plans.job_pods import (
-    Streak,
-    index_of,
-    is_over,
-    keeps_its_place,
-    new_pod,
-    retry_at,
-)
+from orchestra.control.controllers.plans.job_pods import Streak, index_of, keeps_its_place, new_pod, retry_at
+from orchestra.control.controllers.plans.job_tracking import is_over
 from orchestra.control.controllers.plans.pods import deletion_rank, is_active, is_deleting, is_ready
 from orchestra.objects.copying import copy_of
 from orchestra.objects.workloads import jobs

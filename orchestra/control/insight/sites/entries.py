@@ -16,12 +16,12 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.facts import GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, Json
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.tls_secrets import Checked
-from orchestra.control.insight.board import Sources
+from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import GRACE_NS, Observation, worst_first
 from orchestra.control.insight.sites.rules import Rule, rules_of_ingress, rules_of_route
-from orchestra.control.insight.why.containers import sentence
+from orchestra.control.insight.sources import Sources
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.findings.certificates import standing_finding

@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
-from orchestra.control.insight.board import Sources
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.sites.entries import Entry, EntryChecks
 from orchestra.control.insight.sites.observations import Cause, Observation
 from orchestra.control.insight.sites.services import ServiceChecks, wait_for_caches
 from orchestra.control.insight.sites.sockets import PodId, SocketCache
+from orchestra.control.insight.sources import Sources
 from orchestra.objects import kinds
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Key

@@ -5,9 +5,9 @@ from typing import Final
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.control.insight.board import Sources
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import Observation
+from orchestra.control.insight.sources import Sources
 from orchestra.control.scheduling.advice.words import some
 from orchestra.objects import kinds
 from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end

@@ -13,7 +13,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.insight import states
-from orchestra.control.insight.board import Sources
+from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites import target_ports
@@ -21,7 +21,7 @@ from orchestra.control.insight.sites.observations import GRACE_NS, Cause, Observ
 from orchestra.control.insight.sites.policies import ProxyPolicies
 from orchestra.control.insight.sites.rules import Backend
 from orchestra.control.insight.sites.sockets import PodId, SocketCache
-from orchestra.control.insight.why.containers import command, sentence
+from orchestra.control.insight.sources import Sources
 from orchestra.control.scheduling.advice.words import counted
 from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject, kind_of

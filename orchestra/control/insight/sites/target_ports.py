@@ -7,11 +7,11 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from orchestra.control.insight.formatting import command
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import GRACE_NS, Cause, Observation
 from orchestra.control.insight.sites.sockets import Measured
-from orchestra.control.insight.why.containers import command
 from orchestra.control.scheduling.advice.words import some
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import lasting_ports

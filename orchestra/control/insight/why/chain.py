@@ -11,10 +11,11 @@ from typing import Final
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import states
+from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.history.marking import mark_of
 from orchestra.control.insight.refs import Name, application_of_pod
 from orchestra.control.insight.rights import Rights
-from orchestra.control.insight.why.containers import command, container_steps, sentence
+from orchestra.control.insight.why.containers import container_steps
 from orchestra.control.scheduling.advice.words import counted
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector

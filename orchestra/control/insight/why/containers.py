@@ -1,10 +1,10 @@
 """Says in sentences why a container is not ready, and which command helps. Pure."""
 
-import shlex
 import signal
 from collections.abc import Sequence
 from typing import Final
 
+from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import Name
 from orchestra.control.scheduling.advice.words import amount_text, counted
 from orchestra.objects.pods.resources import amounts_of
@@ -24,18 +24,6 @@ _SETTABLE: Final = (
     "CronJob",
 )
 _SIGNALS: Final = {each.value: each.name for each in signal.Signals}
-
-
-def command(verb: str, about: Name, *words: str) -> str:
-    """Returns a command line about an object, with its namespace."""
-    namespace = ["-n", about.namespace] * bool(about.namespace)
-    return shlex.join(["orchestra", *verb.split(), f"{about.kind.lower()}/{about.name}", *words, *namespace])
-
-
-def sentence(text: str) -> str:
-    """Returns a message of a machine as a sentence."""
-    text = " ".join(text.split())
-    return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""
 
 
 def container_steps(pod: core.Pod, application: Name, events: Sequence[pb.Mark]) -> list[pb.Step]:

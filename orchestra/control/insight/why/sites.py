@@ -12,7 +12,6 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import NotFound
 from orchestra.control.agents.usage import ANSWER_SECONDS
 from orchestra.control.insight.addresses import selects
-from orchestra.control.insight.board import Sources
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import Rights
 from orchestra.control.insight.sites.entries import Entry, EntryChecks, is_entry
@@ -20,6 +19,7 @@ from orchestra.control.insight.sites.observations import Observation
 from orchestra.control.insight.sites.rules import Backend, Fit, Rule, Url, fit_of, host_rank, parse_url
 from orchestra.control.insight.sites.services import ServiceChecks
 from orchestra.control.insight.sites.sockets import SocketCache
+from orchestra.control.insight.sources import Sources
 from orchestra.control.insight.why.chain import Advise, Chain
 from orchestra.control.scheduling.advice.words import counted, some
 from orchestra.objects import kinds

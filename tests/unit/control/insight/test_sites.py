@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestra.base.errors import BadRequest, NotFound
-from orchestra.control.insight.board import Masters, Sources
 from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.sites.target_ports import unknown_name
+from orchestra.control.insight.sources import Masters, Sources
 from orchestra.control.insight.term import Term
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.kinds import INGRESS_CLASS, POD, SERVICE

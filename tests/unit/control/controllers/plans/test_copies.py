@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.controllers.plans.copies import plan
 from orchestra.control.controllers.plans.copies.model import Run, Seen, Stop, Trouble, Wait, Write
+from orchestra.control.controllers.plans.copies.planner import plan
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import Task, read_copies, write_copies
 from orchestra.pb import core, storage

@@ -6,7 +6,8 @@ import pytest
 
 from orchestra.control.controllers.plans import cron_jobs
 from orchestra.control.controllers.plans.job_counts import STEP_MAX
-from orchestra.control.controllers.plans.job_pods import Streak, earlier_failures, index_of, new_pod, untrack
+from orchestra.control.controllers.plans.job_pods import Streak, earlier_failures, index_of, new_pod
+from orchestra.control.controllers.plans.job_tracking import untrack
 from orchestra.control.controllers.plans.jobs import plan
 from orchestra.objects.kinds import CRON_JOB, JOB
 from orchestra.objects.pods.fencing import AT_MOST_ONE

@@ -1,0 +1,40 @@
+"""The tracking finalizer, which keeps a Job's pod in the store until the Job has counted it.
+
+The Job controller adds and removes the finalizer. Other controllers check for it before they delete a pod,
+because the Job's pod failure policy needs to know the reason.
+
+Source: Kubernetes' pkg/controller/job/tracking_utils.go.
+"""
+
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.objects.workloads import jobs
+from orchestra.pb import core
+
+
+def is_tracked(pod: core.Pod) -> bool:
+    """Whether the pod has the finalizer that keeps it until it is counted."""
+    return jobs.TRACKING in pod.metadata.finalizers
+
+
+def track(pod: core.Pod) -> bool:
+    """Adds the finalizer in place. Returns False if the pod has it already, or is being deleted."""
+    if is_tracked(pod) or is_deleting(pod):
+        return False
+    pod.metadata.finalizers.append(jobs.TRACKING)
+    return True
+
+
+def untrack(pod: core.Pod) -> bool:
+    """Removes the finalizer, in place; False if it is not there."""
+    if not is_tracked(pod):
+        return False
+    pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING]
+    return True
+
+
+def is_over(pod: core.Pod) -> bool:
+    """Whether the pod has finished, or is deleted and kept only by finalizers.
+
+    In the second case the Job must not wait, because an agent may never report the pod's end.
+    """
+    return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)

@@ -1,0 +1,46 @@
+"""The scheduler's plugins, in the order in which the scheduling cycle runs them.
+
+A new plugin needs a line in one of these lists. Only the first filter that rejects a node is reported, so the
+filters with the clearest reasons come first.
+"""
+
+from orchestra.control.scheduling.plugins.affinity import NodeAffinity
+from orchestra.control.scheduling.plugins.contract import NeighbourFilter, NodeFilter, RoomFilter, Score
+from orchestra.control.scheduling.plugins.failures import RecentFailures
+from orchestra.control.scheduling.plugins.images import ImageLocality
+from orchestra.control.scheduling.plugins.isolation import NodeIsolation
+from orchestra.control.scheduling.plugins.network import NodePodNetwork, NodePolicies
+from orchestra.control.scheduling.plugins.pod_affinity import InterPodAffinity
+from orchestra.control.scheduling.plugins.ports import NodePorts
+from orchestra.control.scheduling.plugins.readiness import NodeReady, NodeUnschedulable
+from orchestra.control.scheduling.plugins.resources import FreeShare, NodeResourcesFit, ShareTaken
+from orchestra.control.scheduling.plugins.spreading import OwnerSpread, PodTopologySpread, ZoneSpread
+from orchestra.control.scheduling.plugins.taints import TaintToleration
+
+FILTERS_OF_NODE: tuple[NodeFilter, ...] = (
+    NodeUnschedulable(),
+    TaintToleration(),
+    NodeReady(),
+    NodeAffinity(),
+    NodeIsolation(),
+    NodePodNetwork(),
+    NodePolicies(),
+)
+FILTERS_OF_ROOM: tuple[RoomFilter, ...] = (NodePorts(), NodeResourcesFit())
+FILTERS_OF_NEIGHBOURS: tuple[NeighbourFilter, ...] = (PodTopologySpread(), InterPodAffinity())
+
+# (plugin, weight): Kubernetes' weights where it has the plugin. The search is quickest with the heaviest
+# first.
+SCORES: tuple[tuple[Score, int], ...] = (
+    # More than the sum of the others.
+    (RecentFailures(), 16),
+    (TaintToleration(), 3),
+    (NodeAffinity(), 2),
+    (InterPodAffinity(), 2),
+    (PodTopologySpread(), 2),
+    (OwnerSpread(), 2),
+    (ZoneSpread(), 1),
+    (ImageLocality(), 1),
+    (ShareTaken(), 1),
+    (FreeShare(), 1),
+)
