@@ -9,11 +9,11 @@ from functools import partial
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.settings import ControllerSettings
-from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.sources import Masters, Sources
 from orchestra.control.insight.term import Term
 from orchestra.master.api_endpoints import MasterEndpoints
+from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
-from orchestra.master.insight import masters_of
 from orchestra.master.maintenance import start_maintenance
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings
@@ -33,7 +33,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
 
     def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
-        masters = masters_of(backend, settings)
+        masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:
             sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_waker.edge)
@@ -73,4 +73,21 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
         node_lease_ms=settings.node_lease_ms,
         default_objects=True,
         acme=settings.acme,
+    )
+
+
+def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters:
+    """Returns what the Insight service needs to know about the masters: their members and backups."""
+    members = backend.members
+
+    async def last_backup() -> int:
+        # Imported here, so that a master without backups does not load them.
+        from orchestra.master.backups.progress import last_taken
+
+        return await last_taken(backend.store, backend.cluster_id())
+
+    return Masters(
+        settings.name,
+        tuple if members is None else lambda: members.listed().members,
+        None if settings.backups is None else last_backup,
     )

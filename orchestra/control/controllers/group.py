@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
@@ -44,7 +45,6 @@ from orchestra.control.controllers.runner import Controller, Runnable
 from orchestra.control.controllers.service_accounts import ServiceAccountsReconciler
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.sleep.sleepers import Sleepers
-from orchestra.control.controllers.sleep.starting import run_when_used
 from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
@@ -158,7 +158,13 @@ class ControllerGroup:
         """Starts every controller under the supervisor, which restarts those that crash."""
         supervisor.start("aggregated-apis", self._apis.run)
         supervisor.start("autoscaling", self.autoscaling.run)
-        supervisor.start("sleep", partial(run_when_used, self.context, self.sleepers, self.service_use))
+        supervisor.start("sleep", self._run_scale_to_zero)
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)
             supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)
+
+    async def _run_scale_to_zero(self) -> None:
+        """Waits for the first workload that may scale to zero, then loads and runs its controller."""
+        await self.sleepers.used.wait()
+        controller = await import_in_thread("orchestra.control.controllers.sleep.controller")
+        await controller.run(self.context, self.sleepers, self.service_use)
