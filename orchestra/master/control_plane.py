@@ -16,11 +16,11 @@ from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.restores import last_restore_ns
-from orchestra.control.controllers.api_service import ApiEndpoints
-from orchestra.control.controllers.certificates import Authority
-from orchestra.control.controllers.group import ControllerGroup
-from orchestra.control.controllers.liveness import Liveness
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.auth.certificates import Authority
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.manager import ControllerGroup
+from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.unreached_leader import leave_when_unreached

@@ -8,7 +8,7 @@ from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.insight.sources import Masters, Sources
 from orchestra.control.insight.term import Term
 from orchestra.master.api_endpoints import MasterEndpoints

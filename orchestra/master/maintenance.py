@@ -6,8 +6,8 @@ from functools import partial
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
-from orchestra.control.controllers.reboots import RebootsReconciler
-from orchestra.control.controllers.runner import Controller
+from orchestra.control.controllers.framework.runner import Controller
+from orchestra.control.controllers.node.reboots import RebootsReconciler
 from orchestra.control.scheduling.rebalancer import Rebalancer
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane

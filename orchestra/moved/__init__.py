@@ -26,7 +26,7 @@ MOVED_NAMES = {
         "save_config": "orchestra.client.context_writing",
     },
     "orchestra.objects.findings.cluster": {"version_findings": "orchestra.hosts.doctor.versions"},
-    "orchestra.control.controllers.settings": {"NS_PER_MS": "orchestra.base.units"},
+    "orchestra.control.controllers.framework.settings": {"NS_PER_MS": "orchestra.base.units"},
     "orchestra.hosts.local.readiness": {
         "log": "orchestra.client.waiting.watches",
         "pod_network_obstacle": "orchestra.client.waiting.readiness",

@@ -86,8 +86,269 @@ MOVED = {
     "orchestra.client.security": "orchestra.client.calls.security",
     "orchestra.client.usage": "orchestra.client.calls.usage",
     "orchestra.cluster": "orchestra.store.replication",
-    "orchestra.control.controllers.sleep.starting": "orchestra.control.controllers.group",
+    "orchestra.control.controllers.api_service": "orchestra.control.controllers.network.kubernetes_service",
+    "orchestra.control.controllers.attributes_classes": (
+        "orchestra.control.controllers.storage.attributes_classes"
+    ),
+    "orchestra.control.controllers.autoscaling.starting": "orchestra.control.controllers.autoscaling.loader",
+    "orchestra.control.controllers.budgets": "orchestra.control.controllers.policy.disruption",
+    "orchestra.control.controllers.bursts": "orchestra.control.controllers.framework.pod_bursts",
+    "orchestra.control.controllers.certificates": "orchestra.control.controllers.auth.certificates",
+    "orchestra.control.controllers.cluster_ips": "orchestra.control.controllers.network.cluster_ip_repair",
+    "orchestra.control.controllers.contract": "orchestra.control.controllers.framework.contract",
+    "orchestra.control.controllers.cron_jobs": "orchestra.control.controllers.batch.cron_jobs",
+    "orchestra.control.controllers.cut_off": "orchestra.control.controllers.node.unreachable_nodes",
+    "orchestra.control.controllers.daemons": "orchestra.control.controllers.workloads.daemon_sets",
+    "orchestra.control.controllers.definitions": "orchestra.control.controllers.custom_resources.definitions",
+    "orchestra.control.controllers.deployments": "orchestra.control.controllers.workloads.deployments",
+    "orchestra.control.controllers.dns_service": "orchestra.control.controllers.network.dns_service",
+    "orchestra.control.controllers.endpoints": "orchestra.control.controllers.network.endpoint_slices",
+    "orchestra.control.controllers.ephemeral_volumes": (
+        "orchestra.control.controllers.storage.ephemeral_volumes"
+    ),
+    "orchestra.control.controllers.evictions": "orchestra.control.controllers.node.taint_eviction",
+    "orchestra.control.controllers.flow_control": "orchestra.control.controllers.policy.flow_control",
+    "orchestra.control.controllers.garbage": (
+        "orchestra.control.controllers.garbage_collection.garbage_collector"
+    ),
+    "orchestra.control.controllers.group": "orchestra.control.controllers.manager",
+    "orchestra.control.controllers.identities": "orchestra.control.controllers.framework.identities",
+    "orchestra.control.controllers.ingress_class": "orchestra.control.controllers.network.ingress_class",
+    "orchestra.control.controllers.job_cleanup": "orchestra.control.controllers.batch.job_cleanup",
+    "orchestra.control.controllers.jobs": "orchestra.control.controllers.batch.jobs",
+    "orchestra.control.controllers.liveness": "orchestra.control.controllers.framework.liveness",
+    "orchestra.control.controllers.load_balancers": "orchestra.control.controllers.network.load_balancers",
+    "orchestra.control.controllers.mirroring": "orchestra.control.controllers.network.endpoints_mirroring",
+    "orchestra.control.controllers.namespaces": "orchestra.control.controllers.garbage_collection.namespaces",
+    "orchestra.control.controllers.node_health": "orchestra.control.controllers.node.health",
+    "orchestra.control.controllers.nodes": "orchestra.control.controllers.node.lifecycle",
+    "orchestra.control.controllers.plans.autoscaling": "orchestra.control.controllers.autoscaling.plans",
+    "orchestra.control.controllers.plans.autoscaling.pacing": (
+        "orchestra.control.controllers.autoscaling.plans.behavior"
+    ),
+    "orchestra.control.controllers.plans.autoscaling.proposals": (
+        "orchestra.control.controllers.autoscaling.plans.replica_calculator"
+    ),
+    "orchestra.control.controllers.plans.autoscaling.report": (
+        "orchestra.control.controllers.autoscaling.plans.status"
+    ),
+    "orchestra.control.controllers.plans.availability": "orchestra.control.controllers.aggregation.plans",
+    "orchestra.control.controllers.plans.backoff": "orchestra.control.controllers.workloads.plans.backoff",
+    "orchestra.control.controllers.plans.claims": "orchestra.control.controllers.storage.plans.claims",
+    "orchestra.control.controllers.plans.copies": "orchestra.control.controllers.storage.plans.copies",
+    "orchestra.control.controllers.plans.copies.chores": (
+        "orchestra.control.controllers.storage.plans.copies.cleanup"
+    ),
+    "orchestra.control.controllers.plans.copies.lost_nodes": (
+        "orchestra.control.controllers.storage.plans.copies.restore_placement"
+    ),
+    "orchestra.control.controllers.plans.copies.together": (
+        "orchestra.control.controllers.storage.plans.copies.move_groups"
+    ),
+    "orchestra.control.controllers.plans.cron_jobs": "orchestra.control.controllers.batch.plans.cron_jobs",
+    "orchestra.control.controllers.plans.daemon_rollouts": (
+        "orchestra.control.controllers.workloads.plans.daemon_set_rollouts"
+    ),
+    "orchestra.control.controllers.plans.daemons": (
+        "orchestra.control.controllers.workloads.plans.daemon_sets"
+    ),
+    "orchestra.control.controllers.plans.definitions": "orchestra.control.controllers.custom_resources.plans",
+    "orchestra.control.controllers.plans.deployments": (
+        "orchestra.control.controllers.workloads.plans.deployments"
+    ),
+    "orchestra.control.controllers.plans.endpoints": (
+        "orchestra.control.controllers.network.plans.endpoint_slices"
+    ),
+    "orchestra.control.controllers.plans.flow_control": (
+        "orchestra.control.controllers.policy.plans.flow_control"
+    ),
+    "orchestra.control.controllers.plans.garbage": (
+        "orchestra.control.controllers.garbage_collection.plans.garbage_collector"
+    ),
+    "orchestra.control.controllers.plans.history": (
+        "orchestra.control.controllers.workloads.plans.controller_revisions"
+    ),
+    "orchestra.control.controllers.plans.job_counts": "orchestra.control.controllers.batch.plans.job_counts",
+    "orchestra.control.controllers.plans.job_outcomes": (
+        "orchestra.control.controllers.batch.plans.job_outcomes"
+    ),
+    "orchestra.control.controllers.plans.job_pods": "orchestra.control.controllers.batch.plans.job_pods",
+    "orchestra.control.controllers.plans.jobs": "orchestra.control.controllers.batch.plans.jobs",
+    "orchestra.control.controllers.plans.load_balancers": (
+        "orchestra.control.controllers.network.plans.load_balancers"
+    ),
+    "orchestra.control.controllers.plans.lost_nodes": "orchestra.control.controllers.node.plans.lost_nodes",
+    "orchestra.control.controllers.plans.mirroring": (
+        "orchestra.control.controllers.network.plans.endpoints_mirroring"
+    ),
+    "orchestra.control.controllers.plans.namespaces": (
+        "orchestra.control.controllers.garbage_collection.plans.namespaces"
+    ),
+    "orchestra.control.controllers.plans.nodes": "orchestra.control.controllers.node.plans.lifecycle",
+    "orchestra.control.controllers.plans.pod_garbage": (
+        "orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector"
+    ),
+    "orchestra.control.controllers.plans.reboots": "orchestra.control.controllers.node.plans.reboots",
+    "orchestra.control.controllers.plans.reclaiming": "orchestra.control.controllers.storage.plans.volumes",
+    "orchestra.control.controllers.plans.replicas": (
+        "orchestra.control.controllers.workloads.plans.replica_sets"
+    ),
+    "orchestra.control.controllers.plans.revisions": (
+        "orchestra.control.controllers.workloads.plans.deployment_revisions"
+    ),
+    "orchestra.control.controllers.plans.roles": "orchestra.control.controllers.auth.plans.roles",
+    "orchestra.control.controllers.plans.rolling": (
+        "orchestra.control.controllers.workloads.plans.deployment_scaling"
+    ),
+    "orchestra.control.controllers.plans.rollout_status": (
+        "orchestra.control.controllers.workloads.plans.deployment_status"
+    ),
+    "orchestra.control.controllers.plans.selections": (
+        "orchestra.control.controllers.network.plans.service_selectors"
+    ),
+    "orchestra.control.controllers.plans.set_claims": (
+        "orchestra.control.controllers.workloads.plans.stateful_set_claims"
+    ),
+    "orchestra.control.controllers.plans.sleep": "orchestra.control.controllers.scale_to_zero.plans",
+    "orchestra.control.controllers.plans.stateful_sets": (
+        "orchestra.control.controllers.workloads.plans.stateful_sets"
+    ),
+    "orchestra.control.controllers.pod_garbage": (
+        "orchestra.control.controllers.garbage_collection.pod_garbage_collector"
+    ),
+    "orchestra.control.controllers.pod_loads": "orchestra.control.controllers.framework.pod_loads",
+    "orchestra.control.controllers.pod_selections": "orchestra.control.controllers.framework.selector_index",
+    "orchestra.control.controllers.policy_status": (
+        "orchestra.control.controllers.policy.admission_policy_status"
+    ),
+    "orchestra.control.controllers.quotas": "orchestra.control.controllers.policy.resource_quotas",
+    "orchestra.control.controllers.reboots": "orchestra.control.controllers.node.reboots",
+    "orchestra.control.controllers.replicas": "orchestra.control.controllers.workloads.replica_sets",
+    "orchestra.control.controllers.roles": "orchestra.control.controllers.auth.roles",
+    "orchestra.control.controllers.runner": "orchestra.control.controllers.framework.runner",
+    "orchestra.control.controllers.service_accounts": "orchestra.control.controllers.auth.service_accounts",
+    "orchestra.control.controllers.settings": "orchestra.control.controllers.framework.settings",
+    "orchestra.control.controllers.sleep": "orchestra.control.controllers.scale_to_zero",
+    "orchestra.control.controllers.sleep.sleepers": (
+        "orchestra.control.controllers.network.sleeping_workloads"
+    ),
+    "orchestra.control.controllers.sleep.starting": "orchestra.control.controllers.manager",
+    "orchestra.control.controllers.sleep.surveys": "orchestra.control.controllers.scale_to_zero.idle_surveys",
+    "orchestra.control.controllers.sleep.use": "orchestra.control.controllers.scale_to_zero.service_use",
+    "orchestra.control.controllers.slow_lane": "orchestra.control.controllers.framework.status_throttle",
+    "orchestra.control.controllers.stateful_sets": "orchestra.control.controllers.workloads.stateful_sets",
+    "orchestra.control.controllers.storage_classes": "orchestra.control.controllers.storage.storage_classes",
+    "orchestra.control.controllers.token_secrets": "orchestra.control.controllers.auth.token_secrets",
+    "orchestra.control.controllers.unenforced_policies": (
+        "orchestra.control.controllers.network.unenforced_policies"
+    ),
+    "orchestra.control.controllers.volume_copies": "orchestra.control.controllers.storage.volume_copies",
+    "orchestra.control.controllers.volume_sights": "orchestra.control.controllers.storage.volume_copy_inputs",
+    "orchestra.control.controllers.volumes": "orchestra.control.controllers.storage.binder",
+    "orchestra.control.controllers.webhook_pods": "orchestra.control.controllers.node.webhook_pods",
+    "orchestra.control.controllers.workloads.census": "orchestra.control.controllers.workloads.pod_counts",
+    "orchestra.control.controllers.workloads.history": (
+        "orchestra.control.controllers.workloads.controller_revisions"
+    ),
+    "orchestra.control.controllers.workloads.pods": "orchestra.control.controllers.workloads.pod_control",
+    "orchestra.control.controllers.workloads.set_claims": (
+        "orchestra.control.controllers.workloads.stateful_set_claims"
+    ),
+    "orchestra.control.controllers.writes": "orchestra.control.controllers.framework.writes",
     "orchestra.controllers": "orchestra.control.controllers",
+    "orchestra.controllers.api_service": "orchestra.control.controllers.network.kubernetes_service",
+    "orchestra.controllers.budgets": "orchestra.control.controllers.policy.disruption",
+    "orchestra.controllers.certificates": "orchestra.control.controllers.auth.certificates",
+    "orchestra.controllers.cluster_ips": "orchestra.control.controllers.network.cluster_ip_repair",
+    "orchestra.controllers.contract": "orchestra.control.controllers.framework.contract",
+    "orchestra.controllers.cron_jobs": "orchestra.control.controllers.batch.cron_jobs",
+    "orchestra.controllers.daemons": "orchestra.control.controllers.workloads.daemon_sets",
+    "orchestra.controllers.deployments": "orchestra.control.controllers.workloads.deployments",
+    "orchestra.controllers.endpoints": "orchestra.control.controllers.network.endpoint_slices",
+    "orchestra.controllers.ephemeral_volumes": "orchestra.control.controllers.storage.ephemeral_volumes",
+    "orchestra.controllers.garbage": "orchestra.control.controllers.garbage_collection.garbage_collector",
+    "orchestra.controllers.group": "orchestra.control.controllers.manager",
+    "orchestra.controllers.job_cleanup": "orchestra.control.controllers.batch.job_cleanup",
+    "orchestra.controllers.jobs": "orchestra.control.controllers.batch.jobs",
+    "orchestra.controllers.liveness": "orchestra.control.controllers.framework.liveness",
+    "orchestra.controllers.load_balancers": "orchestra.control.controllers.network.load_balancers",
+    "orchestra.controllers.mirroring": "orchestra.control.controllers.network.endpoints_mirroring",
+    "orchestra.controllers.namespaces": "orchestra.control.controllers.garbage_collection.namespaces",
+    "orchestra.controllers.node_health": "orchestra.control.controllers.node.health",
+    "orchestra.controllers.nodes": "orchestra.control.controllers.node.lifecycle",
+    "orchestra.controllers.plans.backoff": "orchestra.control.controllers.workloads.plans.backoff",
+    "orchestra.controllers.plans.claims": "orchestra.control.controllers.storage.plans.claims",
+    "orchestra.controllers.plans.copies": "orchestra.control.controllers.storage.plans.copies",
+    "orchestra.controllers.plans.copies.chores": "orchestra.control.controllers.storage.plans.copies.cleanup",
+    "orchestra.controllers.plans.cron_jobs": "orchestra.control.controllers.batch.plans.cron_jobs",
+    "orchestra.controllers.plans.daemon_rollouts": (
+        "orchestra.control.controllers.workloads.plans.daemon_set_rollouts"
+    ),
+    "orchestra.controllers.plans.daemons": "orchestra.control.controllers.workloads.plans.daemon_sets",
+    "orchestra.controllers.plans.deployments": "orchestra.control.controllers.workloads.plans.deployments",
+    "orchestra.controllers.plans.endpoints": "orchestra.control.controllers.network.plans.endpoint_slices",
+    "orchestra.controllers.plans.garbage": (
+        "orchestra.control.controllers.garbage_collection.plans.garbage_collector"
+    ),
+    "orchestra.controllers.plans.history": (
+        "orchestra.control.controllers.workloads.plans.controller_revisions"
+    ),
+    "orchestra.controllers.plans.job_counts": "orchestra.control.controllers.batch.plans.job_counts",
+    "orchestra.controllers.plans.job_outcomes": "orchestra.control.controllers.batch.plans.job_outcomes",
+    "orchestra.controllers.plans.job_pods": "orchestra.control.controllers.batch.plans.job_pods",
+    "orchestra.controllers.plans.jobs": "orchestra.control.controllers.batch.plans.jobs",
+    "orchestra.controllers.plans.load_balancers": (
+        "orchestra.control.controllers.network.plans.load_balancers"
+    ),
+    "orchestra.controllers.plans.lost_nodes": "orchestra.control.controllers.node.plans.lost_nodes",
+    "orchestra.controllers.plans.mirroring": (
+        "orchestra.control.controllers.network.plans.endpoints_mirroring"
+    ),
+    "orchestra.controllers.plans.namespaces": (
+        "orchestra.control.controllers.garbage_collection.plans.namespaces"
+    ),
+    "orchestra.controllers.plans.nodes": "orchestra.control.controllers.node.plans.lifecycle",
+    "orchestra.controllers.plans.pod_garbage": (
+        "orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector"
+    ),
+    "orchestra.controllers.plans.reboots": "orchestra.control.controllers.node.plans.reboots",
+    "orchestra.controllers.plans.reclaiming": "orchestra.control.controllers.storage.plans.volumes",
+    "orchestra.controllers.plans.replicas": "orchestra.control.controllers.workloads.plans.replica_sets",
+    "orchestra.controllers.plans.revisions": (
+        "orchestra.control.controllers.workloads.plans.deployment_revisions"
+    ),
+    "orchestra.controllers.plans.roles": "orchestra.control.controllers.auth.plans.roles",
+    "orchestra.controllers.plans.rolling": "orchestra.control.controllers.workloads.plans.deployment_scaling",
+    "orchestra.controllers.plans.rollout_status": (
+        "orchestra.control.controllers.workloads.plans.deployment_status"
+    ),
+    "orchestra.controllers.plans.selections": "orchestra.control.controllers.network.plans.service_selectors",
+    "orchestra.controllers.plans.set_claims": (
+        "orchestra.control.controllers.workloads.plans.stateful_set_claims"
+    ),
+    "orchestra.controllers.plans.stateful_sets": (
+        "orchestra.control.controllers.workloads.plans.stateful_sets"
+    ),
+    "orchestra.controllers.pod_garbage": (
+        "orchestra.control.controllers.garbage_collection.pod_garbage_collector"
+    ),
+    "orchestra.controllers.quotas": "orchestra.control.controllers.policy.resource_quotas",
+    "orchestra.controllers.reboots": "orchestra.control.controllers.node.reboots",
+    "orchestra.controllers.replicas": "orchestra.control.controllers.workloads.replica_sets",
+    "orchestra.controllers.roles": "orchestra.control.controllers.auth.roles",
+    "orchestra.controllers.runner": "orchestra.control.controllers.framework.runner",
+    "orchestra.controllers.service_accounts": "orchestra.control.controllers.auth.service_accounts",
+    "orchestra.controllers.settings": "orchestra.control.controllers.framework.settings",
+    "orchestra.controllers.stateful_sets": "orchestra.control.controllers.workloads.stateful_sets",
+    "orchestra.controllers.storage_classes": "orchestra.control.controllers.storage.storage_classes",
+    "orchestra.controllers.volume_copies": "orchestra.control.controllers.storage.volume_copies",
+    "orchestra.controllers.volumes": "orchestra.control.controllers.storage.binder",
+    "orchestra.controllers.workloads.history": "orchestra.control.controllers.workloads.controller_revisions",
+    "orchestra.controllers.workloads.pods": "orchestra.control.controllers.workloads.pod_control",
+    "orchestra.controllers.workloads.set_claims": (
+        "orchestra.control.controllers.workloads.stateful_set_claims"
+    ),
+    "orchestra.controllers.writes": "orchestra.control.controllers.framework.writes",
     "orchestra.distribution": "orchestra.images.distribution",
     "orchestra.doctor": "orchestra.hosts.doctor",
     "orchestra.doctor.cluster": "orchestra.objects.findings.cluster",

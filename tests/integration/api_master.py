@@ -11,7 +11,7 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers

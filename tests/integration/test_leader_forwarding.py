@@ -18,7 +18,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api

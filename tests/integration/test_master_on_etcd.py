@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
-from orchestra.control.controllers.plans.definitions import settled
+from orchestra.control.controllers.custom_resources.plans import settled
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD, UntypedObject
 from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core

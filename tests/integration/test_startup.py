@@ -92,7 +92,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
     loaded = loaded_by("import orchestra.cli.daemons.master, orchestra.master.run, orchestra.master.embedded")
     control_plane = {
         "orchestra.control.agents.hub",
-        "orchestra.control.controllers.contract",
+        "orchestra.control.controllers.framework.contract",
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()

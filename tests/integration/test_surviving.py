@@ -8,7 +8,7 @@ from pathlib import Path
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.vouching import ATTEND_SECONDS
-from orchestra.control.controllers.liveness import NodeState
+from orchestra.control.controllers.framework.liveness import NodeState
 from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from orchestra.pb import core

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from orchestra.control.controllers import webhook_pods
+from orchestra.control.controllers.node import webhook_pods
 from orchestra.objects.kinds import API_SERVICE, POD, UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api

@@ -13,7 +13,7 @@ from pathlib import Path
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.volume_tasks import Claim
-from orchestra.control.controllers.plans.copies.lost_nodes import new_nodes
+from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.volumes import copies as record

@@ -17,10 +17,10 @@ from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.shared_table import ALL_PODS
 from orchestra.control.agents.volume_feed import VolumeFeed
-from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.controllers.network.plans.service_selectors import Selections
 from orchestra.control.controllers.plans import pods as podq
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.selections import Selections
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     ENDPOINT_SLICE,

@@ -52,9 +52,9 @@ from orchestra.control.agents.usage import UsageQueries
 from orchestra.control.agents.volume_reports import VolumeReportWriter
 from orchestra.control.agents.vouching import Vouching
 from orchestra.control.agents.welcomes import Welcomes
-from orchestra.control.controllers.liveness import Liveness
-from orchestra.control.controllers.pod_loads import PodLoads
-from orchestra.control.controllers.sleep.use import ServiceUse
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import NODE, UntypedObject
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready

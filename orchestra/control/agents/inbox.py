@@ -21,9 +21,9 @@ from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.vouching import Vouching
 from orchestra.control.agents.welcomes import Welcomes
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.control.controllers.sleep.use import ServiceUse
+from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer

@@ -11,7 +11,7 @@ from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.pace import LEASE_EXTENSION_MS_MAX
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Result, Target
 from orchestra.store.objects import ObjectStore

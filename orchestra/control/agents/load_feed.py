@@ -7,7 +7,7 @@ from orchestra.control.agents.load_recounts import Recounts
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.usage import UsageQueries
-from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
 
 # Changes within this time share one list, because a workload grows by many pods at once.

@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.control.agents.sessions import Sessions
-from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
 
 # The pods of a node that answers later keep their older values until its answer comes.

@@ -7,7 +7,7 @@ from typing import Final
 
 from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
 
 # The most agents that one master serves.

@@ -16,7 +16,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions
-from orchestra.control.controllers.contract import Key, key_of
+from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD, UntypedObject
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.pb import agent_v1_pb2 as agent

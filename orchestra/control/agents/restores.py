@@ -13,8 +13,8 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.drains import ready_uids
-from orchestra.control.controllers.contract import key_of
-from orchestra.control.controllers.writes import all_of, unless_gone
+from orchestra.control.controllers.framework.contract import key_of
+from orchestra.control.controllers.framework.writes import all_of, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, UntypedObject
 from orchestra.objects.pods.readiness import NODE_NOT_READY, is_doubted, is_ready
 from orchestra.objects.times import time_from_ns

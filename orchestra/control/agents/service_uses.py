@@ -5,8 +5,8 @@ from collections.abc import AsyncGenerator
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
-from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
-from orchestra.control.controllers.sleep.use import ServiceUse
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.workloads.scale_to_zero import is_waiting
 from orchestra.pb import streams_v1_pb2 as streams

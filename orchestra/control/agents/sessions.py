@@ -8,7 +8,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.control.agents.pace import SESSIONS_MAX
 from orchestra.control.agents.registration import home_of
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a new session of the same agent waits for its old one to end.

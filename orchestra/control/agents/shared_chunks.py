@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
-from orchestra.control.controllers.plans.endpoints import SERVICE_NAME_LABEL
+from orchestra.control.controllers.network.plans.endpoint_slices import SERVICE_NAME_LABEL
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery

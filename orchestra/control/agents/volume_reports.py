@@ -11,7 +11,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, BadRequest, Invalid, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.control.agents.held_volumes import believe, brought_back
-from orchestra.control.controllers.writes import delete_options, unless_gone
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.failover_readiness import claim_of

@@ -6,7 +6,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.pace import SMALL, Pace, pace_of
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
 from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, UntypedObject, kind_of
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta

@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.control.controllers.plans.daemons import Daemon
 from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon
 from orchestra.control.demand.model import Cluster, Model, Plan
 from orchestra.control.demand.records import DRAINING, is_usable, stage_of
 from orchestra.control.demand.shapes import Shape

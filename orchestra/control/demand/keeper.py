@@ -13,8 +13,8 @@ from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.contract import ControllerContext, key_of
-from orchestra.control.controllers.writes import delete_options, unless_gone
+from orchestra.control.controllers.framework.contract import ControllerContext, key_of
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.demand import records
 from orchestra.control.demand.model import Cluster, Plan
 from orchestra.control.demand.plan import fill_plan

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import field, replace
 
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.nodes import UNSCHEDULABLE_TAINT
+from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.control.demand.records import Record
 from orchestra.control.demand.shapes import Shape, shape_name
 from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds

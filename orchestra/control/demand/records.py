@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.plans.nodes import UNSCHEDULABLE_TAINT
+from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 

@@ -9,8 +9,8 @@ from functools import cached_property
 from typing import Final
 
 from orchestra.base.steps import Steps
+from orchestra.control.controllers.node.plans.reboots import evictions
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.controllers.plans.reboots import evictions
 from orchestra.control.demand.model import Cluster, Model, Plan
 from orchestra.control.demand.records import DRAINING, REMOVED, stage_of
 from orchestra.control.demand.shapes import Shape, shape_name

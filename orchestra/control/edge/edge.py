@@ -6,7 +6,7 @@ from typing import Final, Generic, ParamSpec
 
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.agents.route_feed import RouteFeed
-from orchestra.control.controllers.contract import ControllerContext, Key
+from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.edge.proxies import Proxies
 from orchestra.control.edge.services import FrontServices
 from orchestra.control.edge.table import Change, Table, removal

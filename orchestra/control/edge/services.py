@@ -6,8 +6,8 @@ from functools import partial
 from ipaddress import ip_address
 
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.contract import ControllerContext, Key, key_of
-from orchestra.control.controllers.writes import OwnWrites, unless_gone
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.edge.proxies import Proxies, ProxyNode
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of

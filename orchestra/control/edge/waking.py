@@ -10,7 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.route_feed import RouteFeed
-from orchestra.control.controllers.contract import ControllerContext
+from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.objects.kinds import INGRESS, Kind
 from orchestra.objects.network import gateways
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.records import dataclass
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.pod_selections import PodSelections
+from orchestra.control.controllers.framework.selector_index import PodSelections
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:

@@ -8,9 +8,14 @@ from typing import Final
 
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.client.revisions import revisions_of
-from orchestra.control.controllers.plans import revisions, rolling, set_claims, stateful_sets
-from orchestra.control.controllers.plans.daemons import Daemon, node_of
 from orchestra.control.controllers.plans.pods import is_active, pod_from_template
+from orchestra.control.controllers.workloads.plans import (
+    deployment_revisions,
+    deployment_scaling,
+    stateful_set_claims,
+    stateful_sets,
+)
+from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
 from orchestra.control.why.admitting import admitted
@@ -61,7 +66,7 @@ class Subjects:
             source = subject.source
             for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
                 for pod in subject.waiting:
-                    storage.add_claim(set_claims.new_claim(source, template, pod.metadata.name))
+                    storage.add_claim(stateful_set_claims.new_claim(source, template, pod.metadata.name))
         flags = self._reading.session.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
@@ -138,12 +143,16 @@ class Subjects:
 
     async def _of_deployment(self, obj: apps.Deployment) -> Subject:
         sets = owned_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
-        new = revisions.find_new(obj, sets)
+        new = deployment_revisions.find_new(obj, sets)
         if new is None:
-            new = revisions.new_set(obj, 0)
+            new = deployment_revisions.new_set(obj, 0)
             new.metadata.uid = f"new/{kinds.name_of(new)}"
         old = await self._owned([each for each in sets if each is not new], obj.metadata.namespace)
-        unavailable = rolling.max_unavailable(obj) if rolling.is_rolling(obj) else max(1, obj.spec.replicas)
+        unavailable = (
+            deployment_scaling.max_unavailable(obj)
+            if deployment_scaling.is_rolling(obj)
+            else max(1, obj.spec.replicas)
+        )
         subject = Subject(obj, outdated=old, unavailable=unavailable, rolls=True)
         if obj.spec.paused:
             self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")

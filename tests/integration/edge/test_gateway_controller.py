@@ -9,7 +9,7 @@ import yaml
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.agents.sessions import Sessions
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, SERVICE, SERVICE_CIDR

@@ -14,8 +14,8 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.group import ControllerGroup
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
 from orchestra.master.embedded import EmbeddedBackend
 from orchestra.master.hello import HelloResponder

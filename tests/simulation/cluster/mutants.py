@@ -10,14 +10,17 @@ from typing import Any
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.control.agents import load_feed
 from orchestra.control.agents.load_recounts import Recounts
-from orchestra.control.controllers import node_health
-from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
-from orchestra.control.controllers.garbage import GarbageCollector
-from orchestra.control.controllers.node_health import NodeHealth
-from orchestra.control.controllers.plans.autoscaling import pacing, proposals
-from orchestra.control.controllers.plans.autoscaling.history import History
-from orchestra.control.controllers.plans.garbage import OwnerState
-from orchestra.control.controllers.plans.nodes import Disruption
+from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
+from orchestra.control.controllers.autoscaling.plans.history import History
+from orchestra.control.controllers.custom_resources.definitions import (
+    CleanupReconciler,
+    DefinitionsReconciler,
+)
+from orchestra.control.controllers.garbage_collection.garbage_collector import GarbageCollector
+from orchestra.control.controllers.garbage_collection.plans.garbage_collector import OwnerState
+from orchestra.control.controllers.node import health
+from orchestra.control.controllers.node.health import NodeHealth
+from orchestra.control.controllers.node.plans.lifecycle import Disruption
 from orchestra.master.control_plane import ControlPlane
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import Machine
@@ -87,11 +90,11 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     "guards are not looked at": ((Machine, "_write_txn", _guards_ignored),),
     "a new leader gives no fresh grace": (
         (NodeHealth, "_awaited_until_ns", lambda real: _no_fresh_grace),
-        (node_health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),
+        (health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),
     ),
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
     "new pods count beside old measurements": (
-        (proposals, "_latecomers", lambda real: lambda *_: []),
+        (replica_calculator, "_latecomers", lambda real: lambda *_: []),
         # A recount or a steady report would replace the old ones.
         (load_feed, "POLL_SECONDS", lambda real: 2 * real),
         (Recounts, "take", lambda real: lambda self, node, report: self._loads.take(node, report)),
@@ -100,7 +103,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (History, "with_serving", lambda real: lambda *given: replace(real(*given), left=())),
     ),
     "missing measurements stop nothing": (
-        (pacing, "pace", lambda real: lambda *given, **named: real(*given, **named | {"floor": 0})),
+        (behavior, "pace", lambda real: lambda *given, **named: real(*given, **named | {"floor": 0})),
     ),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
     "a definition is no premise": ((DefinedKinds, "admit", lambda real: _nothing),),

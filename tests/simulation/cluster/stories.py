@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from tests.simulation.cluster.custom_kinds import KindsWorkload, release_all, unserved
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.workload import Workload

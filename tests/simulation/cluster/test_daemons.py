@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.control.controllers.plans import daemons
-from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
+from orchestra.control.controllers.workloads.plans import daemon_sets
+from orchestra.control.controllers.workloads.plans.daemon_set_rollouts import DaemonRollout
 from orchestra.objects.kinds import DAEMON_SET, POD
 from orchestra.pb import meta
 from tests.seeds import seeds
@@ -24,8 +24,8 @@ def test_an_update_that_ignores_its_limit_is_found(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_pod_beside_one_that_stops_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = daemons._in_place
-    monkeypatch.setattr(daemons, "_in_place", lambda *given: real(*given[:-1], stopping=False))
+    real = daemon_sets._in_place
+    monkeypatch.setattr(daemon_sets, "_in_place", lambda *given: real(*given[:-1], stopping=False))
     with pytest.raises(Failed, match="one too many"):
         simulate(1, updates_under_faults)
 

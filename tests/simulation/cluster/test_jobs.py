@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import AlreadyExists, DeadlineExceeded
-from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler
-from orchestra.control.controllers.jobs import JobsReconciler
-from orchestra.control.controllers.plans import cron_jobs
+from orchestra.control.controllers.batch.job_cleanup import ExpiredJobsReconciler
+from orchestra.control.controllers.batch.jobs import JobsReconciler
+from orchestra.control.controllers.batch.plans import cron_jobs
 from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time
 from orchestra.objects.workloads import jobs

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.control.controllers.framework.pod_loads import PodLoads
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import play, pods, wants
 from tests.simulation.cluster.world import World

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core
 from orchestra_agent.life.states import ContainerState

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 
 import pytest
 
-from orchestra.control.controllers.plans.replicas import FINISHED_MAX
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.workloads.plans.replica_sets import FINISHED_MAX
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.pb import core
 from tests.simulation.cluster import builders

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.control.agents import rounds
-from orchestra.control.controllers.plans import sleep
+from orchestra.control.controllers.scale_to_zero import plans
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, wakes, waking_replicas
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import discovery
@@ -134,12 +134,12 @@ def test_nor_does_one_while_changes_reach_the_agents_in_paced_rounds(monkeypatch
 
 
 def test_the_story_finds_a_plan_that_asks_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    plan = sleep.plan
+    plan = plans.plan
 
-    def hasty(observed: sleep.SleepObserved, memory: sleep.Memory, now_ns: int) -> sleep.SleepPlan:
+    def hasty(observed: plans.SleepObserved, memory: plans.Memory, now_ns: int) -> plans.SleepPlan:
         made = plan(observed, memory, now_ns)
-        return replace(made, action=sleep.Action.SLEEP) if made.memory.idle_answers else made
+        return replace(made, action=plans.Action.SLEEP) if made.memory.idle_answers else made
 
-    monkeypatch.setattr(sleep, "plan", hasty)
+    monkeypatch.setattr(plans, "plan", hasty)
     with pytest.raises(Failed, match="while it had a connection"):
         play(callers_at_the_brink, seeds=range(1, 9), masters=3)

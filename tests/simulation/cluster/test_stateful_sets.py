@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import meta
 from tests.seeds import seeds

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.control.controllers.plans import claims, reclaiming
+from orchestra.control.controllers.storage.plans import claims, volumes
 from tests.seeds import seeds
 from tests.simulation.cluster.storage import story
 from tests.simulation.cluster.world import Failed, simulate
@@ -24,7 +24,7 @@ def _search() -> None:
 def test_a_binding_that_overwrites_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     real = claims._reserve
 
-    def reserve(claim: Any, volume: Any) -> reclaiming.Step:
+    def reserve(claim: Any, volume: Any) -> volumes.Step:
         step = real(claim, volume)
         step.obj.metadata.ClearField("resourceVersion")
         return step
@@ -35,6 +35,6 @@ def test_a_binding_that_overwrites_another_is_found(monkeypatch: pytest.MonkeyPa
 
 
 def test_erasing_for_a_claim_that_is_only_missing_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reclaiming, "is_given_up", lambda volume: True)
+    monkeypatch.setattr(volumes, "is_given_up", lambda volume: True)
     with pytest.raises(Failed, match="deleted unasked"):
         _search()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import ENDPOINT_SLICE, EVENT, NODE, VALIDATING_WEBHOOK_CONFIGURATION
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import current, play, pods, ready, wants

@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master import health
 from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.model import Event

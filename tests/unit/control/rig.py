@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core, meta

@@ -8,7 +8,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import BACKLOG_EVERY, WorkQueue
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master import control_plane
 from orchestra.master.control_plane import ControlPlane
 from orchestra.objects.kinds import POD, REPLICA_SET

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from orchestra.base.errors import Violation
-from orchestra.control.controllers.plans.history import present
+from orchestra.control.controllers.workloads.plans.controller_revisions import present
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, served_json, to_json
 from orchestra.objects.copying import copy_of

@@ -155,7 +155,7 @@ class IdentityService:
             if name != DEFAULT:
                 raise
         # Imported here, so that the API starts without the controllers.
-        from orchestra.control.controllers.service_accounts import create_default_account
+        from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # A new namespace's first pod may be faster than the controller.
         await create_default_account(self._objects.guarded(()), namespace)

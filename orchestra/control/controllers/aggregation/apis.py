@@ -9,8 +9,8 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.aggregation.client import OBJECTS_MAX, Client, RemoteKind, RemoteObject
-from orchestra.control.controllers.contract import ControllerContext, Key, key_of
-from orchestra.control.controllers.writes import delete_options, unless_gone
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import is_aggregated, is_available, why_unavailable
 from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.pb import meta

@@ -6,9 +6,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import KEEPS, AggregatedApis
-from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
-from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
-from orchestra.control.controllers.plans.availability import (
+from orchestra.control.controllers.aggregation.plans import (
     FAILED,
     MISSING_ENDPOINTS,
     PASSED,
@@ -16,8 +14,10 @@ from orchestra.control.controllers.plans.availability import (
     set_verdict,
     verdict_without_asking,
 )
-from orchestra.control.controllers.sleep.sleepers import Sleepers
-from orchestra.control.controllers.writes import OwnWrites
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.writes import OwnWrites
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.controllers.network.sleeping_workloads import Sleepers
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, UntypedObject

@@ -5,8 +5,8 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.contract import ControllerContext, Outcome
-from orchestra.control.controllers.writes import delete_options, unless_gone
+from orchestra.control.controllers.framework.contract import ControllerContext, Outcome
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import BUILT_IN, CUSTOM_PRIORITIES, METRICS
 from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.pb import apiregistration, meta

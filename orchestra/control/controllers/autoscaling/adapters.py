@@ -11,10 +11,10 @@ from urllib.parse import quote, urlencode
 
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.records import dataclass
+from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS
+from orchestra.control.controllers.autoscaling.plans.model import Reading, source_of
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
-from orchestra.control.controllers.contract import ControllerContext, Key
-from orchestra.control.controllers.plans.autoscaling.model import Reading, source_of
-from orchestra.control.controllers.plans.autoscaling.pacing import SYNC_SECONDS
+from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.objects.aggregation import is_aggregated, is_available, json_object, why_unavailable
 from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.objects.quantity import parse_quantity

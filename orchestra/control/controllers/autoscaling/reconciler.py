@@ -19,17 +19,17 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.autoscaling.adapters import Adapters, Question
+from orchestra.control.controllers.autoscaling.plans import decision
+from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS, Why
+from orchestra.control.controllers.autoscaling.plans.history import History
+from orchestra.control.controllers.autoscaling.plans.model import Load, Observed, Reading, is_from_agents
+from orchestra.control.controllers.autoscaling.plans.status import Report, gist
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
-from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
-from orchestra.control.controllers.plans.autoscaling import decision
-from orchestra.control.controllers.plans.autoscaling.history import History
-from orchestra.control.controllers.plans.autoscaling.model import Load, Observed, Reading, is_from_agents
-from orchestra.control.controllers.plans.autoscaling.pacing import SYNC_SECONDS, Why
-from orchestra.control.controllers.plans.autoscaling.report import Report, gist
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.framework.runner import Controller
+from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_active, pod_matters
-from orchestra.control.controllers.pod_selections import Selectors
-from orchestra.control.controllers.runner import Controller
-from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, UntypedObject, kind_of
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import ASLEEP

@@ -5,11 +5,11 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
-from orchestra.control.controllers.contract import ControllerContext
-from orchestra.control.controllers.plans import backoff
-from orchestra.control.controllers.plans.backoff import NONE, BackoffState
+from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.plans import backoff
+from orchestra.control.controllers.workloads.plans.backoff import NONE, BackoffState
 from orchestra.objects.kinds import NODE, UntypedObject
 from orchestra.objects.times import ns_of
 from orchestra.pb import core

@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import Conflict
-from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.ownership import (
     Claim,
     add_controller,
@@ -12,7 +13,6 @@ from orchestra.control.controllers.plans.ownership import (
     remove_owner,
     selector_of,
 )
-from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.informer import BY_CONTROLLER
 

@@ -18,8 +18,8 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.contract import DONE, Outcome, until
-from orchestra.control.controllers.writes import OwnWrites
+from orchestra.control.controllers.framework.contract import DONE, Outcome, until
+from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.edge.certificates import plan, tls_files, wishes
 from orchestra.control.edge.certificates.acme_calls import Connect
 from orchestra.control.edge.certificates.askers import Askers, SecretKey

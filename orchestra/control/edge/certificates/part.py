@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.runner import Controller
+from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.certificates import acme_calls, ordering, wishes
 from orchestra.control.edge.certificates.askers import Asker, Askers, Ref
 from orchestra.control.edge.certificates.keeper import Keeper

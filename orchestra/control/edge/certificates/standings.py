@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
-from orchestra.control.controllers.writes import unless_gone
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.certificates.askers import Askers, Ref, SecretKey
 from orchestra.control.edge.certificates.wishes import summary
 from orchestra.objects.kinds import kind_of

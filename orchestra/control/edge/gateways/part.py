@@ -10,8 +10,8 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
-from orchestra.control.controllers.contract import Key, key_of
-from orchestra.control.controllers.runner import Controller
+from orchestra.control.controllers.framework.contract import Key, key_of
+from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.facts import (

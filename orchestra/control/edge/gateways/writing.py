@@ -10,8 +10,8 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, Invalid
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.contract import DONE, Outcome
-from orchestra.control.controllers.writes import unless_gone
+from orchestra.control.controllers.framework.contract import DONE, Outcome
+from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.gateways.plans import statuses
 from orchestra.control.edge.gateways.plans.facts import GATEWAY, GATEWAY_CLASS, Given, Json, Ref

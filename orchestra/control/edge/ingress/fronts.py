@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
-from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.translation import HTTP, HTTPS
 from orchestra.control.edge.table import Routes

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.control.controllers.runner import Controller
+from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.fronts import FrontsReconciler
 from orchestra.control.edge.ingress.routing import RoutingReconciler

@@ -9,7 +9,7 @@ from typing import Final
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.fronts import SECRET_KEY, FrontsReconciler
 from orchestra.control.edge.ingress.status import StatusReconciler

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.contract import DONE, Key, Outcome, key_of
+from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY
 from orchestra.control.edge.ingress.translation import (

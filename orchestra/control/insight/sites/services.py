@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
-from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.insight import states
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import Name

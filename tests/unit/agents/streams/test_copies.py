@@ -7,7 +7,7 @@ from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.streams.copies import objection
 from orchestra_agent.volumes.catalog import OUTDATED, VolumeCatalog
-from tests.unit.control.controllers.plans.test_copies import World
+from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import yaml
 from orchestra.api.rest import formats
 from orchestra.base.errors import Forbidden, TooLarge
 from orchestra.base.offloading import PAUSE
-from orchestra.control.controllers.plans import endpoints
+from orchestra.control.controllers.network.plans import endpoint_slices
 from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.control.scheduling.rules import rules_of, tags_of
 from orchestra.control.scheduling.shape import shape_of
@@ -223,7 +223,7 @@ def test_host_ports_and_the_ports_of_services_cost_their_sum_and_not_their_produ
     taken = [("UDP", address, port) for _, address, port in wanted]
     with few_calls_on_the_loop():
         assert list(conflicts(wanted, [*taken, wanted[7]])) == [wanted[7]]
-        assert len(endpoints._ports(service, large)) == 200
+        assert len(endpoint_slices._ports(service, large)) == 200
 
 
 def test_a_long_selector_costs_each_object_as_much_as_a_short_one():

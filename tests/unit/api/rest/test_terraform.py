@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.api.rest.terraform import ADDED_ANNOTATIONS
 from orchestra.control.controllers.aggregation.apis import KEEPS
-from orchestra.control.controllers.plans.reclaiming import CLAIM_DELETED
+from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.control.edge.certificates import tls_files
 from orchestra.objects import volumes
 from orchestra.objects.network.https import STANDINGS

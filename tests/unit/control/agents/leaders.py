@@ -8,7 +8,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery

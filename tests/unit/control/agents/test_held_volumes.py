@@ -10,7 +10,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
-from tests.unit.control.controllers.plans.test_copies import REPLICATED, S, World
+from tests.unit.control.controllers.storage.plans.copies.test_planner import REPLICATED, S, World
 
 RESTORED_NS = 1000 * S
 

@@ -6,7 +6,7 @@ from orchestra.base.clock import ManualClock
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.lease_extension import KEY, LeaseExtension
 from orchestra.control.agents.pace import LEASE_EXTENSION_MS_MAX
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Compare, Put, Result, Target
 from orchestra.store.objects import ObjectStore

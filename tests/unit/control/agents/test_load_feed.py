@@ -8,8 +8,8 @@ import pytest
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.controllers.liveness import Liveness
-from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics

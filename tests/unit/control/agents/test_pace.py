@@ -10,7 +10,7 @@ from orchestra.control.agents.leases import Leases
 from orchestra.control.agents.line import SEAT_SECONDS, SEATS, Line
 from orchestra.control.agents.pace import SMALL, keepalive_of, pace_of
 from orchestra.control.agents.vouching import LULL_SECONDS, RETURN_SECONDS, RETURN_SECONDS_MAX, Vouching
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
 

@@ -9,7 +9,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.policy_feed import SWEEP_SECONDS
-from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery, meta

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.vouching import Vouching
-from orchestra.control.controllers.liveness import Liveness, NodeState
+from orchestra.control.controllers.framework.liveness import Liveness, NodeState
 from orchestra.pb import agent_v1_pb2 as agent
 
 

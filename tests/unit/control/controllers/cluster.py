@@ -10,9 +10,9 @@ import pytest
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, NotFound
-from orchestra.control.controllers.group import ControllerGroup
-from orchestra.control.controllers.liveness import Liveness
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, Kind
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps, core, meta

@@ -8,16 +8,16 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
-from orchestra.control.controllers.plans import endpoints as plans
-from orchestra.control.controllers.plans.nodes import Disruption
-from orchestra.control.controllers.pod_selections import Selectors
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.network.plans import endpoint_slices as plans
+from orchestra.control.controllers.node.plans.lifecycle import Disruption
 from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, REPLICA_SET, RESOURCE_QUOTA, SERVICE
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.pb import core, meta, policy
 from tests.unit.control.controllers.cluster import World, replica_set, set_ready, template
-from tests.unit.control.controllers.test_endpoints import endpoints, slices
+from tests.unit.control.controllers.network.test_endpoint_slices import endpoints, slices
 
 AT_ONCE = meta.DeleteOptions(gracePeriodSeconds=0)
 

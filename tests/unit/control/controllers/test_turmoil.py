@@ -6,9 +6,9 @@ import random
 import pytest
 
 from orchestra.base.errors import Conflict, NotFound
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, is_ready
-from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE
 from orchestra.pb import apps, core, meta

@@ -10,7 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.base.versions import SHOWN_VERSION
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master.control_plane import LeaderRunner
 from orchestra.objects.kinds import EVENT, INGRESS, INGRESS_CLASS
 from orchestra.objects.network.ranges import ClusterRanges, parse_pod_cidrs, parse_service_cidrs

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
-from orchestra.control.controllers.pod_selections import PodSelections
+from orchestra.control.controllers.framework.selector_index import PodSelections
 from orchestra.control.insight.board import Board
 from orchestra.control.insight.overview import overview
 from orchestra.control.insight.sources import Masters, Sources

@@ -6,15 +6,15 @@ from contextlib import asynccontextmanager
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import SystemClock
-from orchestra.control.controllers.contract import ControllerContext, Key, key_of
-from orchestra.control.controllers.liveness import Liveness
-from orchestra.control.controllers.plans.replicas import wanted_replicas
-from orchestra.control.controllers.pod_loads import PodLoads
-from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
-from orchestra.control.controllers.workloads.pods import PodControl
-from orchestra.control.controllers.writes import OwnWrites
+from orchestra.control.controllers.workloads.plans.replica_sets import wanted_replicas
+from orchestra.control.controllers.workloads.pod_control import PodControl
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.pb import apps, core
 from orchestra.store.informer import Informers

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import DeadlineExceeded, Forbidden
-from orchestra.control.controllers.plans.backoff import NONE
 from orchestra.control.controllers.plans.pods import pod_from_template
+from orchestra.control.controllers.workloads.plans.backoff import NONE
 from orchestra.pb import core
 from tests.unit.control.controllers.workloads.parts import Parts
 

@@ -1,0 +1,175 @@
+"""The controllers of the cluster's authority: one signs approved requests, one publishes its certificates."""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, NotSupported, PreconditionFailed
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
+from orchestra.objects import aggregation
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, UntypedObject
+from orchestra.objects.pods.token_volume import ROOT_CA
+from orchestra.objects.strategies import certificate_signing_request as requests
+from orchestra.objects.times import ns_of
+from orchestra.pb import core, meta
+from orchestra.pb.certificates import CertificateSigningRequest
+from orchestra.security.auth.default_roles import EXTENSION_SETTINGS, SYSTEM_NAMESPACE
+
+# A request is deleted this long after its creation or its last condition, whichever is later.
+_KEPT_NS: Final = 86400 * NS_PER_SECOND
+
+
+class Authority(Protocol):
+    """The cluster's certificate authority."""
+
+    def notify(self, method: Callable[[], None]) -> None:
+        """Registers a bound method to be called when the certificates may have changed."""
+        ...
+
+    def certificates(self) -> bytes:
+        """Returns the certificates that clients trust, as PEM. An open cluster has none."""
+        ...
+
+    def front_proxy_certificates(self) -> bytes:
+        """Returns the certificates by which aggregated servers know the masters, as PEM."""
+        ...
+
+    async def sign(self, request: CertificateSigningRequest) -> bytes:
+        """Issues a client certificate for a request. Repeating the call is safe. Raises: ApiError."""
+        ...
+
+    async def token_key(self) -> str:
+        """Returns the id of the key that signs new tokens. Raises: ApiError."""
+        ...
+
+    def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
+        """Signs a token of the account that ends with the Secret."""
+        ...
+
+
+class SigningReconciler:
+    """Signs approved CertificateSigningRequests, and deletes old ones. Its keys are their names."""
+
+    def __init__(self, context: ControllerContext, authority: Authority) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._authority = authority
+        self._clock = context.clock
+        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._requests = context.informers.of(CERTIFICATE_SIGNING_REQUEST)
+        self.informers = (self._requests,)
+        self._requests.subscribe(self._changed)
+
+    def all_keys(self) -> list[str]:
+        """Every request."""
+        return [request.metadata.name for request in self._requests.list()]
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        self.queue.add((old if new is None else new).metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Signs an approved request, and deletes an old one."""
+        await self._writes.seen(key, self._requests)
+        request = self._requests.get("", key)
+        now_ns = self._clock.wall_ns()
+        if request is None or request.metadata.HasField("deletionTimestamp"):
+            return DONE
+        times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
+        ends_ns = max(map(ns_of, times)) + _KEPT_NS
+        if ends_ns <= now_ns:
+            await unless_gone(self._writes.delete(key, request, unchanged=True))
+            return DONE
+        if _awaits_signature(request):
+            await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
+        return until(ends_ns, now_ns)
+
+    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> UntypedObject:
+        answered = copy_of(request)
+        try:
+            answered.status.certificate = await self._authority.sign(request)
+        except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
+            requests.add_condition(
+                answered, requests.FAILED, "SignerValidationFailure", error.message, now_ns
+            )
+        return answered
+
+
+def _awaits_signature(request: CertificateSigningRequest) -> bool:
+    return (
+        request.spec.signerName == requests.CLIENT_SIGNER
+        and requests.has_condition(request, requests.APPROVED)
+        and not requests.has_condition(request, requests.DENIED, requests.FAILED)
+        and not request.status.certificate
+    )
+
+
+class RootCaReconciler:
+    """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces.
+
+    In kube-system it also keeps the one that tells aggregated servers how to know their callers.
+    """
+
+    def __init__(self, context: ControllerContext, authority: Authority) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._authority = authority
+        self._objects = context.objects
+        self._namespaces = context.informers.of(NAMESPACE)
+        self._maps = context.informers.of(CONFIG_MAP)
+        self.informers = (self._namespaces, self._maps)
+        for informer in self.informers:
+            informer.subscribe(self._changed)
+        authority.notify(self._authority_changed)
+
+    def all_keys(self) -> list[str]:
+        """Every namespace."""
+        return [namespace.metadata.name for namespace in self._namespaces.list()]
+
+    def _authority_changed(self) -> None:
+        for key in self.all_keys():
+            self.queue.add(key)
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        metadata = (old if new is None else new).metadata
+        if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
+            self.queue.add(metadata.namespace or metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Creates the namespace's ConfigMap, or restores its data if that differs."""
+        namespace = self._namespaces.get("", key)
+        pem = self._authority.certificates()
+        if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
+            return DONE
+        await self._keep(key, ROOT_CA, {"ca.crt": pem.decode()})
+        if key == SYSTEM_NAMESPACE:
+            found = self._maps.get(key, EXTENSION_SETTINGS)
+            before = {} if found is None else found.data
+            await self._keep(key, EXTENSION_SETTINGS, {**before, **self._extension_settings(pem)})
+        return DONE
+
+    def _extension_settings(self, clients: bytes) -> dict[str, str]:
+        lists = {
+            "allowed-names": aggregation.FRONT_PROXY,
+            "extra-headers-prefix": aggregation.EXTRA_PREFIX,
+            "group-headers": aggregation.GROUP_HEADER,
+            "uid-headers": aggregation.UID_HEADER,
+            "username-headers": aggregation.USER_HEADER,
+        }
+        return {
+            "client-ca-file": clients.decode(),
+            "requestheader-client-ca-file": self._authority.front_proxy_certificates().decode(),
+            **{f"requestheader-{key}": f'["{value}"]' for key, value in lists.items()},
+        }
+
+    async def _keep(self, namespace: str, name: str, data: dict[str, str]) -> None:
+        found = self._maps.get(namespace, name)
+        if found is None:
+            metadata = meta.ObjectMeta(name=name, namespace=namespace)
+            with contextlib.suppress(AlreadyExists, NotFound):
+                await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
+        elif dict(found.data) != data and found.immutable:
+            await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(found))
+        elif dict(found.data) != data:
+            await self._objects.update(core.ConfigMap(metadata=found.metadata, data=data))

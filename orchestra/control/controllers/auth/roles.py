@@ -1,0 +1,47 @@
+"""The role controller: keeps the default roles and bindings, and fills aggregated ClusterRoles."""
+
+import contextlib
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, Conflict, NotFound
+from orchestra.control.controllers.auth.plans.roles import plan, plan_in_namespace
+from orchestra.control.controllers.framework.contract import ControllerContext, Outcome, cooldown_for
+from orchestra.control.controllers.framework.writes import all_of
+from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, UntypedObject
+from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
+
+# The only key: any role may be part of any other.
+_ALL = "all"
+
+
+class RolesReconciler:
+    """Reconciles all ClusterRoles and ClusterRoleBindings together, and the default Roles."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self.informers = tuple(map(context.informers.of, (CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE)))
+        for informer in self.informers:
+            informer.subscribe(self._changed)
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        if (old if new is None else new).metadata.namespace in ("", SYSTEM_NAMESPACE):
+            self.queue.add(_ALL)
+
+    def all_keys(self) -> list[str]:
+        """The only key."""
+        return [_ALL]
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Writes what differs from the plan."""
+        roles, bindings, local = self.informers
+        planned = *plan(roles.list(), bindings.list()), *plan_in_namespace(local.list(SYSTEM_NAMESPACE))
+        await all_of([partial(self._write, obj) for obj in planned])
+        return Outcome(cooldown_ns=cooldown_for(len(roles)))
+
+    async def _write(self, obj: UntypedObject) -> None:
+        write = self._objects.update if obj.metadata.resourceVersion else self._objects.create
+        # The cache is behind. The change that it has missed queues the key again.
+        with contextlib.suppress(AlreadyExists, Conflict, NotFound):
+            await write(obj)

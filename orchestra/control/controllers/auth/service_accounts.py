@@ -1,0 +1,44 @@
+"""The service account controller: gives every namespace the ServiceAccount `default`."""
+
+import contextlib
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.objects.kinds import NAMESPACE, SERVICE_ACCOUNT, UntypedObject
+from orchestra.objects.pods.service_accounts import DEFAULT
+from orchestra.pb import core, meta
+from orchestra.store.objects import ObjectStore
+
+
+async def create_default_account(objects: ObjectStore, namespace: str) -> None:
+    """Does nothing if it exists, or if the namespace is gone or going."""
+    with contextlib.suppress(AlreadyExists, Forbidden, NotFound):
+        await objects.create(core.ServiceAccount(metadata=meta.ObjectMeta(name=DEFAULT, namespace=namespace)))
+
+
+class ServiceAccountsReconciler:
+    """Its keys are namespaces."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._namespaces = context.informers.of(NAMESPACE)
+        self._accounts = context.informers.of(SERVICE_ACCOUNT)
+        self.informers = (self._namespaces, self._accounts)
+        for informer in self.informers:
+            informer.subscribe(self._changed)
+
+    def all_keys(self) -> list[str]:
+        """Every namespace."""
+        return [namespace.metadata.name for namespace in self._namespaces.list()]
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        metadata = (old if new is None else new).metadata
+        self.queue.add(metadata.namespace or metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Creates the namespace's account if it is missing."""
+        if self._namespaces.get("", key) is not None and self._accounts.get(key, DEFAULT) is None:
+            await create_default_account(self._objects, key)
+        return DONE

@@ -1,0 +1,146 @@
+"""The CronJob controller: starts Jobs on a schedule. `plans/cron_jobs.py` decides what is due."""
+
+from collections.abc import Sequence
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import ApiError
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.batch.plans import cron_jobs
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    key_of,
+    until_date,
+)
+from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.objects.kinds import CRON_JOB, JOB
+from orchestra.objects.workloads import jobs
+from orchestra.pb import batch
+from orchestra.store.informer import BY_CONTROLLER
+
+
+class CronJobsReconciler:
+    """Creates a Job at each time of a schedule, and deletes old ones."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._clock = context.clock
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._recorder = context.recorder("cronjob-controller")
+        self._crons = context.informers.of(CRON_JOB)
+        self._jobs = context.informers.of(JOB)
+        self.informers = (self._crons, self._jobs)
+        # The last notice of each CronJob, kept so that the same notice is recorded as an event only once.
+        self._notices: dict[Key, cron_jobs.Notice] = {}
+        # For each CronJob, the uids of the running Jobs for which UnexpectedJob was recorded.
+        self._unexpected: dict[Key, set[str]] = {}
+        self._crons.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
+        self._jobs.subscribe(self._job_changed)
+
+    def all_keys(self) -> list[Key]:
+        """Every CronJob."""
+        return [key_of(cron) for cron in self._crons.list()]
+
+    def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
+        for job in filter(None, (old, new)):
+            owner = controller_of(job.metadata)
+            if owner is not None and owner.kind == CRON_JOB.kind:
+                self.queue.add((job.metadata.namespace, owner.name))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Brings status and history up to date, and then starts the Job that is due."""
+        await self._writes.seen(key, *self.informers)
+        cron = self._crons.get(*key)
+        if cron is None or cron.metadata.HasField("deletionTimestamp"):
+            self._notices.pop(key, None)
+            self._unexpected.pop(key, None)
+            return DONE
+        owned = [
+            job
+            for job in self._jobs.by_index(BY_CONTROLLER, cron.metadata.uid)
+            if job.metadata.namespace == key[0]
+        ]
+        await self._write_status(cron, owned)
+        self._report_unexpected(cron, owned)
+        plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
+        # The timer is set before the writes, so that the next run is on time even if this Job is refused.
+        if (wait_ns := until_date(plan.next_time, self._clock.wall_ns()).requeue_after_ns) is not None:
+            self.queue.add_after(key, wait_ns / NS_PER_SECOND)
+        for job in (*cron_jobs.beyond_history(cron, owned), *plan.replace):
+            await self._delete(cron, job)
+        if plan.notice is not None and plan.notice != self._notices.get(key):
+            self._notices[key] = plan.notice
+            self._recorder.record(cron, *plan.notice)
+        if plan.create is not None:
+            await self._create(cron, plan.create)
+        return DONE
+
+    def _report_unexpected(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
+        """Records one event for each running Job that was not started by the schedule."""
+        found = [job for job in owned if jobs.end_of(job) is None and not cron_jobs.is_active(cron, job)]
+        known = self._unexpected.pop(key_of(cron), set())
+        for job in found:
+            if job.metadata.uid not in known:
+                message = f"Saw a job that the controller did not create or forgot: {job.metadata.name}"
+                self._recorder.record(cron, "Warning", "UnexpectedJob", message)
+        if found:
+            self._unexpected[key_of(cron)] = {job.metadata.uid for job in found}
+
+    async def _delete(self, cron: batch.CronJob, job: batch.Job) -> None:
+        key = key_of(cron)
+        name = job.metadata.name
+        try:
+            deleted = await unless_gone(self._writes.delete(key, job))
+        except ApiError as error:
+            self._recorder.record(cron, "Warning", "FailedDelete", f"Error deleting job {name}: {error}")
+            raise
+        if deleted is None:
+            return
+        self._recorder.record(cron, "Normal", "SuccessfulDelete", f"Deleted job {name}")
+
+        def forget(live: batch.CronJob) -> None:
+            kept = [each for each in live.status.active if each.uid != job.metadata.uid]
+            del live.status.active[:]
+            live.status.active.extend(kept)
+
+        if jobs.end_of(job) is None:
+            # The next reconcile would otherwise report a replaced Job as missing.
+            await unless_gone(self._writes.mutate(key, cron, forget, subresource="status"))
+
+    async def _create(self, cron: batch.CronJob, job: batch.Job) -> None:
+        key = key_of(cron)
+        time = cron_jobs.scheduled_at(job)
+        try:
+            job = await self._writes.create(key, job)
+        except ApiError as error:
+            if not is_namespace_terminating(error):
+                self._recorder.record(cron, "Warning", "FailedCreate", f"Error creating job: {error}")
+            raise
+        self._recorder.record(cron, "Normal", "SuccessfulCreate", f"Created job {job.metadata.name}")
+
+        def note(live: batch.CronJob) -> None:
+            live.status.lastScheduleTime.seconds = time
+            live.status.active.extend(cron_jobs.status_of(live, [job]).active)
+
+        # The status records the Job at once, because a user may delete it before the next reconcile.
+        await unless_gone(self._writes.mutate(key, cron, note, subresource="status"))
+
+    async def _write_status(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
+        status = cron_jobs.status_of(cron, owned)
+        if status == cron.status:
+            return
+        await self._writes.write_status(key_of(cron), cron, status)
+        were_active = {reference.uid for reference in cron.status.active}
+        for job in owned:
+            if job.metadata.uid in were_active and (end := jobs.end_of(job)):
+                message = f"Saw completed job: {job.metadata.name}, condition: {end.type}"
+                self._recorder.record(cron, "Normal", "SawCompletedJob", message)
+        for reference in cron.status.active:
+            cached = self._jobs.get(cron.metadata.namespace, reference.name)
+            if cached is None or cached.metadata.uid != reference.uid:
+                self._recorder.record(
+                    cron, "Normal", "MissingJob", f"Active job went missing: {reference.name}"
+                )

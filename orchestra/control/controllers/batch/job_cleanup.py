@@ -1,0 +1,137 @@
+"""The two controllers that clean up after Jobs.
+
+One removes the finalizer from pods that no Job will count. The other deletes finished Jobs whose time to live
+is over.
+"""
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.batch.plans.cron_jobs import is_recorded
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    key_of,
+    until_date,
+)
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.control.controllers.plans.job_tracking import is_tracked, untrack
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.objects.kinds import CRON_JOB, JOB, POD
+from orchestra.objects.workloads import jobs
+from orchestra.pb import batch, core
+from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.parts import METADATA
+
+_RECORD_WAIT_NS = 100_000_000
+
+
+def _counts(job: batch.Job | None, uid: str) -> bool:
+    """Whether this is the Job with the uid, and its controller still counts pods."""
+    if job is None or job.metadata.uid != uid:
+        return False
+    return jobs.is_open(job) or not jobs.is_managed_here(job)
+
+
+class StrayPodsReconciler:
+    """Takes the tracking finalizer from pods whose Job is gone, has finished, or has released them."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._jobs = context.informers.of(JOB)
+        self._pods = context.informers.of(POD)
+        self.informers = (self._jobs, self._pods)
+        self._pods.subscribe(self._pod_changed, parts=METADATA)
+        self._jobs.subscribe(self._job_changed)
+
+    def all_keys(self) -> list[Key]:
+        """Every stray pod."""
+        return [key_of(pod) for pod in self._pods.list() if self._is_stray(pod)]
+
+    def _is_stray(self, pod: core.Pod) -> bool:
+        if not is_tracked(pod):
+            return False
+        owner = controller_of(pod.metadata)
+        return owner is None or not _counts(self._jobs.get(pod.metadata.namespace, owner.name), owner.uid)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if new is not None and self._is_stray(new):
+            self.queue.add(key_of(new))
+
+    def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
+        if old is not None and not _counts(new, old.metadata.uid):
+            for pod in self._pods.by_index(BY_CONTROLLER, old.metadata.uid):
+                self._pod_changed(None, pod)
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Removes the tracking finalizer from one pod, if no Job will count it."""
+        pod = self._pods.get(*key)
+        if pod is None:
+            return DONE
+        # The pod's Job may be newer than the cache of Jobs.
+        await self._jobs.wait_revision(int(pod.metadata.resourceVersion))
+
+        def change(live: core.Pod) -> bool:
+            return live.metadata.ownerReferences == pod.metadata.ownerReferences and untrack(live)
+
+        if self._is_stray(pod):
+            await unless_gone(self._objects.mutate(POD, *key, change, uid=pod.metadata.uid))
+        return DONE
+
+
+def _expiry(job: batch.Job | None) -> int | None:
+    if (
+        job is None
+        or not job.spec.HasField("ttlSecondsAfterFinished")
+        or job.metadata.HasField("deletionTimestamp")
+    ):
+        return None
+    end = jobs.end_of(job)
+    return None if end is None else end.lastTransitionTime.seconds + job.spec.ttlSecondsAfterFinished
+
+
+class ExpiredJobsReconciler:
+    """Deletes Jobs ttlSecondsAfterFinished after their end."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._jobs = context.informers.of(JOB)
+        self._crons = context.informers.of(CRON_JOB)
+        self.informers = (self._jobs, self._crons)
+        self._jobs.subscribe(self._job_changed)
+
+    def all_keys(self) -> list[Key]:
+        """Every finished Job with a time to live."""
+        return [key_of(job) for job in self._jobs.list() if _expiry(job) is not None]
+
+    def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
+        if _expiry(new) is not None:
+            self.queue.add(key_of(new))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Deletes one Job if its time has come."""
+        job = self._jobs.get(*key)
+        now_ns = self._clock.wall_ns()
+        expiry = _expiry(job)
+        if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
+            return until_date(expiry, now_ns)
+        if self._is_needed(job):
+            return Outcome(_RECORD_WAIT_NS)
+        # The deletion fails if the Job has changed, because its time to live may have been extended.
+        await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
+        return DONE
+
+    def _is_needed(self, job: batch.Job) -> bool:
+        """Whether the Job must stay until its CronJob's status has recorded it.
+
+        If the Job were deleted earlier, the CronJob would start another one for the same scheduled time.
+        """
+        owner = controller_of(job.metadata)
+        cron = self._crons.get(job.metadata.namespace, owner.name) if owner is not None else None
+        if owner is None or cron is None or cron.metadata.uid != owner.uid:
+            return False
+        return not cron.metadata.HasField("deletionTimestamp") and not is_recorded(cron, job)

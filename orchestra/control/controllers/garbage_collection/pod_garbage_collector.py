@@ -1,0 +1,142 @@
+"""The pod garbage collector: removes pods that no agent will finish, and surplus finished pods."""
+
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import NotFound
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.framework.writes import (
+    all_of,
+    delete_options,
+    note_disruption,
+    unless_gone,
+)
+from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector import (
+    FINISHED_PODS_MAX,
+    UNKNOWN_NODE_SECONDS,
+    FinishedPods,
+    garbage_reason,
+    waits_for_node_until_ns,
+)
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.objects.kinds import NODE, POD, UntypedObject
+from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns
+from orchestra.pb import core
+from orchestra.store.informer import BY_NODE
+
+log = get_logger("controllers.podgc")
+
+# The key that stands for all finished pods together.
+FINISHED: Key = ("", "")
+# One reconcile removes at most this many surplus pods. Their removal queues the next one.
+_SURPLUS_AT_ONCE = 256
+
+
+class PodGarbageCollector:
+    """Removes pods whose node does not exist, deleted pods without a node, and the oldest finished pods."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._recorder = context.recorder("pod-garbage-collector")
+        self._context = context
+        # When each leased pod without a Node has certainly stopped, by uid; monotonic.
+        self._safe_at_ns: dict[str, int] = {}
+        self._finished = FinishedPods()
+        self._pods = context.informers.of(POD)
+        self._nodes = context.informers.of(NODE)
+        self._pods.subscribe(self._pod_changed)
+        self._nodes.subscribe(self._node_changed)
+        self.informers = (self._pods, self._nodes)
+
+    def all_keys(self) -> list[Key]:
+        """The finished pods, and every pod that may be garbage."""
+        return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._is_suspect(pod))]
+
+    def _is_suspect(self, pod: core.Pod) -> bool:
+        if node := pod.spec.nodeName:
+            return self._nodes.get("", node) is None
+        return is_deleting(pod)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if self._finished.changed(old, new):
+            self.queue.add(FINISHED)
+        if new is None:
+            if old is not None:
+                self._safe_at_ns.pop(old.metadata.uid, None)
+            return
+        if self._is_suspect(new):
+            self.queue.add(key_of(new))
+
+    def _node_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        if new is None and old is not None:
+            for pod in self._pods.by_index(BY_NODE, old.metadata.name):
+                # The node may have had a lease since it was last deleted.
+                self._safe_at_ns.pop(pod.metadata.uid, None)
+                self.queue.add(key_of(pod))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Removes one pod if it is garbage, or the surplus of finished pods."""
+        if key == FINISHED:
+            pods = [self._pods.get(*each) for each in self._finished.surplus(_SURPLUS_AT_ONCE)]
+            why = f"more than {FINISHED_PODS_MAX} finished pods"
+            await all_of([partial(self._remove, pod, why) for pod in pods if pod is not None])
+            return DONE
+        pod = self._pods.get(*key)
+        if pod is None:
+            return DONE
+        reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
+        if reason is None:
+            return DONE
+        if (left_ns := waits_for_node_until_ns(pod) - self._clock.wall_ns()) > 0:
+            why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
+            self._recorder.record(pod, "Warning", "NodeNotFound", why)
+            now_ns = self._clock.monotonic_ns()
+            return until(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
+        if is_fenced(pod) and not is_finished(pod):
+            return await self._remove_fenced(pod, reason)
+        await self._remove(pod, reason)
+        return DONE
+
+    async def _remove_fenced(self, pod: core.Pod, reason: str) -> Outcome:
+        """Deleting a Node stops no machine. The pod stays until its agent or its lease has ended it."""
+        if not is_deleting(pod):
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+        elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
+            now_ns = self._clock.monotonic_ns()
+            over_ns = now_ns + safe_after_ns(self._context.lease_ns)
+            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, over_ns)
+            if now_ns < safe_ns:
+                return until(safe_ns, now_ns)
+            await self._remove(pod, reason)
+        return DONE
+
+    async def _node_exists(self, node: str) -> bool:
+        """Asks the store before it says no: the cache may lag behind."""
+        if not node or self._nodes.get("", node) is not None:
+            return bool(node)
+        try:
+            await self._objects.get(NODE, "", node)
+        except NotFound:
+            return False
+        return True
+
+    async def _remove(self, pod: core.Pod, reason: str) -> None:
+        namespace, name = key_of(pod)
+        options = delete_options(pod)
+        options.gracePeriodSeconds = 0
+        log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
+        if pod.spec.nodeName and not is_finished(pod):
+            self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
+        await note_disruption(self._objects, pod, "DeletionByPodGC", reason)
+        await unless_gone(self._objects.delete(POD, namespace, name, options))

@@ -1,0 +1,173 @@
+"""The controllers of a leading master. A new controller is registered here, with one line."""
+
+from collections.abc import Callable
+from functools import partial
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.clock import Clock
+from orchestra.control.controllers.aggregation import availability
+from orchestra.control.controllers.aggregation.apis import AggregatedApis
+from orchestra.control.controllers.aggregation.local import LocalApisReconciler
+from orchestra.control.controllers.auth.certificates import Authority, RootCaReconciler, SigningReconciler
+from orchestra.control.controllers.auth.roles import RolesReconciler
+from orchestra.control.controllers.auth.service_accounts import ServiceAccountsReconciler
+from orchestra.control.controllers.auth.token_secrets import TokenSecretsReconciler
+from orchestra.control.controllers.autoscaling.loader import Autoscaling
+from orchestra.control.controllers.batch.cron_jobs import CronJobsReconciler
+from orchestra.control.controllers.batch.job_cleanup import ExpiredJobsReconciler, StrayPodsReconciler
+from orchestra.control.controllers.batch.jobs import JobsReconciler
+from orchestra.control.controllers.custom_resources.definitions import (
+    CleanupReconciler,
+    DefinitionsReconciler,
+)
+from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.runner import Controller, Runnable
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.garbage_collection.garbage_collector import GarbageCollector
+from orchestra.control.controllers.garbage_collection.namespaces import NamespacesReconciler
+from orchestra.control.controllers.garbage_collection.pod_garbage_collector import PodGarbageCollector
+from orchestra.control.controllers.network.cluster_ip_repair import ClusterIpsReconciler
+from orchestra.control.controllers.network.dns_service import DnsServiceReconciler
+from orchestra.control.controllers.network.endpoint_slices import EndpointsReconciler
+from orchestra.control.controllers.network.endpoints_mirroring import MirroringReconciler
+from orchestra.control.controllers.network.ingress_class import IngressClassReconciler
+from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints, ApiServiceReconciler
+from orchestra.control.controllers.network.load_balancers import LoadBalancersReconciler
+from orchestra.control.controllers.network.sleeping_workloads import Sleepers
+from orchestra.control.controllers.network.unenforced_policies import UnenforcedPoliciesReconciler
+from orchestra.control.controllers.node.lifecycle import NodesReconciler
+from orchestra.control.controllers.policy.admission_policy_status import PolicyStatusReconciler
+from orchestra.control.controllers.policy.disruption import BudgetsReconciler
+from orchestra.control.controllers.policy.flow_control import FlowControlReconciler
+from orchestra.control.controllers.policy.resource_quotas import QuotasReconciler
+from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
+from orchestra.control.controllers.storage import volume_copies
+from orchestra.control.controllers.storage.attributes_classes import AttributesClassesReconciler
+from orchestra.control.controllers.storage.binder import VolumesReconciler
+from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
+from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
+from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
+from orchestra.control.controllers.system_objects import SystemObjectsReconciler
+from orchestra.control.controllers.workloads.daemon_sets import DaemonSetReconciler
+from orchestra.control.controllers.workloads.deployments import DeploymentReconciler
+from orchestra.control.controllers.workloads.replica_sets import ReplicasReconciler
+from orchestra.control.controllers.workloads.stateful_sets import StatefulSetReconciler
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore
+
+
+class ControllerGroup:
+    """Every controller, each its own supervised actor: a crash of one does not stop the others.
+
+    recorder: makes the event recorder of a component, by its name (`deployment-controller`). The caller runs
+    the informers and the recorders. api_endpoints, authority, run_commands: None where no API is served.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        informers: Informers,
+        liveness: Liveness,
+        recorder: Callable[[str], Recorder],
+        clock: Clock,
+        settings: ControllerSettings | None = None,
+        api_endpoints: ApiEndpoints | None = None,
+        authority: Authority | None = None,
+        run_commands: volume_copies.RunCommands | None = None,
+        why_unplaced: WhyUnplaced = lambda pods, node, present: "",
+    ) -> None:
+        settings = settings or ControllerSettings()
+        self.context = context = ControllerContext(
+            objects, informers, liveness, recorder, clock, settings, PodLoads(clock)
+        )
+        workers = settings.workers
+        self.nodes = NodesReconciler(context)
+        self._apis = apis = AggregatedApis(context)
+        garbage = GarbageCollector(context, apis)
+        self.autoscaling = Autoscaling(context, apis)
+        self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
+        self.service_use = ServiceUse(self.sleepers)
+        paced = context.bursts.cooldown_ns
+        self.controllers: tuple[Runnable, ...] = (
+            # A node needs two writes, one after the other, and hundreds of nodes may be lost at once.
+            Controller("node-lifecycle", self.nodes, 4 * workers),
+            Controller("taint-eviction", self.nodes.evictions, workers),
+            Controller(
+                "endpointslice", EndpointsReconciler(context, self.sleepers, self.nodes.cut_off), workers
+            ),
+            Controller("endpoints", MirroringReconciler(context), workers, paced),
+            Controller("cluster-ip", ClusterIpsReconciler(context), workers),
+            Controller("load-balancer", LoadBalancersReconciler(context), 2),
+            Controller("daemonset", DaemonSetReconciler(context), workers),
+            # Thousands of sets may each lack a pod or two, and a worker waits for the commit of each.
+            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, paced),
+            Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
+            Controller("statefulset", StatefulSetReconciler(context), workers),
+            Controller("deployment", DeploymentReconciler(context), workers, paced),
+            Controller("job", JobsReconciler(context), workers),
+            Controller("job-stray-pods", StrayPodsReconciler(context), workers),
+            Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
+            Controller("cronjob", CronJobsReconciler(context), workers),
+            Controller("garbage-collector", garbage, workers),
+            Controller("crd-naming", DefinitionsReconciler(context), workers),
+            Controller("crd-finalizer", CleanupReconciler(context, garbage.has_work_for), workers),
+            Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
+            Controller("persistentvolume", VolumesReconciler(context), workers),
+            Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),
+            Controller("attributes-class", AttributesClassesReconciler(context), 1),
+            Controller("disruption", BudgetsReconciler(context), 2),
+            Controller("resourcequota", QuotasReconciler(context), 2),
+            Controller("validatingadmissionpolicy-status", PolicyStatusReconciler(context), 1),
+            Controller("network-policy", UnenforcedPoliciesReconciler(context), 1),
+            Controller("namespace", NamespacesReconciler(context, apis), 2),
+            Controller(
+                "apiservice",
+                availability.AvailabilityReconciler(context, apis, self.sleepers),
+                availability.WORKERS,
+            ),
+        )
+        if settings.default_objects:
+            self.controllers += (
+                Controller("storageclass", StorageClassesReconciler(context), 1),
+                Controller("ingressclass", IngressClassReconciler(context), 1),
+                Controller("system-objects", SystemObjectsReconciler(context), 1),
+                Controller("flow-control", FlowControlReconciler(context), 1),
+                Controller("clusterrole", RolesReconciler(context), 1),
+                Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
+                Controller("local-apiservice", LocalApisReconciler(context), 1),
+            )
+        if authority is not None:
+            self.controllers += (
+                Controller("certificate-signer", SigningReconciler(context, authority), 2),
+                Controller("root-ca-publisher", RootCaReconciler(context, authority), 2),
+                Controller("serviceaccount-token", TokenSecretsReconciler(context, authority), 2),
+            )
+        if api_endpoints is not None:
+            self.controllers += (
+                Controller("api-service", ApiServiceReconciler(context, api_endpoints), 1),
+                Controller("dns-service", DnsServiceReconciler(context), 1),
+            )
+        if run_commands is not None:
+            copies = volume_copies.VolumeCopiesReconciler(context, run_commands, why_unplaced)
+            self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Starts every controller under the supervisor, which restarts those that crash."""
+        supervisor.start("aggregated-apis", self._apis.run)
+        supervisor.start("autoscaling", self.autoscaling.run)
+        supervisor.start("sleep", self._run_scale_to_zero)
+        for controller in self.controllers:
+            queue_length = partial(len, controller.queue)
+            supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)
+
+    async def _run_scale_to_zero(self) -> None:
+        """Waits for the first workload that may scale to zero, then loads and runs its controller."""
+        await self.sleepers.used.wait()
+        controller = await import_in_thread("orchestra.control.controllers.scale_to_zero.controller")
+        await controller.run(self.context, self.sleepers, self.service_use)

@@ -1,0 +1,148 @@
+"""Which nodes are lost, and whether so many are lost at once that eviction slows down."""
+
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, disruption_of
+from orchestra.control.controllers.node.plans.lost_nodes import LostNodes
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informer
+
+log = get_logger("controllers.node")
+
+# Agents that connect late extend the startup grace of the others up to this many times, and once more for
+# each further number of nodes. Agents that all need everything anew may come at only ten a second.
+GRACE_EXTENSIONS_MAX = 5
+NODES_PER_EXTENSION = 50
+
+
+class NodeHealth:
+    """The health of all nodes, by the connections of their agents. The caller reports every change of a node.
+
+    It is in memory only. After a start of the master every node gets the startup grace to connect.
+    Times named *_ns are monotonic.
+    """
+
+    def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
+        self.disruption = Disruption.NONE
+        self._nodes = nodes
+        self._recorder = recorder
+        self._clock = context.clock
+        self._liveness = context.liveness
+        self._grace_ns = context.settings.startup_grace_ms * NS_PER_MS
+        self._interval_ns = context.settings.disrupted_eviction_interval_ms * NS_PER_MS
+        self._started_ns = context.clock.monotonic_ns()
+        self._disrupted_since_ns = 0
+        self._lost = LostNodes()
+        # When each Node object appeared: its agent gets the startup grace too.
+        self._added_ns: dict[str, int] = {}
+        # Nodes that were still lost when a disruption ended, and until when they are not evicted.
+        self._spared_until_ns: dict[str, int] = {}
+
+    @property
+    def lost_count(self) -> int:
+        """How many nodes are lost."""
+        return len(self._lost)
+
+    def lost_names(self) -> list[str]:
+        """The lost nodes, the oldest loss first."""
+        return self._lost.names()
+
+    def added(self, name: str) -> None:
+        """A Node object was created."""
+        self._added_ns[name] = self._clock.monotonic_ns()
+        self.changed(name)
+
+    def removed(self, name: str) -> None:
+        """A Node object was deleted."""
+        self._added_ns.pop(name, None)
+        self._spared_until_ns.pop(name, None)
+        self._lost.discard(name)
+
+    def changed(self, name: str) -> None:
+        """The agent of a node has connected or disconnected, or has announced a shutdown."""
+        if self._nodes.get("", name) is not None:
+            self._track(name, self._clock.monotonic_ns())
+
+    def agent_state(self, name: str, now_ns: int) -> tuple[AgentState, int | None]:
+        """The state of a node's agent, and a time.
+
+        The time is for LOST: since when; for AWAITED and RESTARTING: until when; for SHUTTING_DOWN: when the
+        critical pods are evicted.
+        """
+        session = self._liveness.state(name)
+        if session is None:
+            until_ns = self._awaited_until_ns(name, now_ns)
+            return (AgentState.AWAITED if now_ns < until_ns else AgentState.LOST), until_ns
+        if session.shutdown is not None:
+            return AgentState.SHUTTING_DOWN, session.shutdown.critical_at_ns
+        suspect_ns = session.suspect_since_ns()
+        if suspect_ns is None:
+            return AgentState.CONNECTED, None
+        return (AgentState.RESTARTING if now_ns < suspect_ns else AgentState.LOST), suspect_ns
+
+    def evict_not_before_ns(self, name: str) -> int:
+        """The earliest time to evict a lost node's pods: later during a disruption, and shortly after one."""
+        spared_ns = self._spared_until_ns.get(name, 0)
+        if self.disruption is Disruption.NONE:
+            return spared_ns
+        eviction_ns = self._lost.eviction_at_ns(name, self._disrupted_since_ns, self._interval_ns) or 0
+        return max(eviction_ns, spared_ns)
+
+    def update_disruption(self, now_ns: int) -> list[str]:
+        """Recounts the lost nodes. Returns those to reconcile because the disruption has changed."""
+        for name in self._lost.due(now_ns):
+            if self._nodes.get("", name) is not None:
+                self._track(name, now_ns)
+        total = len(self._nodes)
+        lost = len(self._lost)
+        before, self.disruption = self.disruption, disruption_of(total, lost)
+        if before is Disruption.NONE or (before, self.disruption) == (Disruption.FULL, Disruption.PARTIAL):
+            self._disrupted_since_ns = now_ns
+        if before is self.disruption:
+            return []
+        names = self._lost.names()
+        if self.disruption is Disruption.NONE:
+            # The network may have been at fault, and the agents of these nodes may be connecting.
+            self._spared_until_ns = dict.fromkeys(names, now_ns + self._grace_ns)
+            log.info("enough nodes are back", lost=lost, nodes=total)
+            return names
+        log.warning("most nodes are lost", state=self.disruption.value, lost=lost, nodes=total)
+        if before is Disruption.NONE:
+            self._record_disruption(names, total)
+        return names
+
+    def _awaited_until_ns(self, name: str, now_ns: int) -> int:
+        """The deadline for an agent that has not connected since the master started.
+
+        The grace begins when agents can connect. It begins again with each new agent, since many at once may
+        keep each other waiting.
+        """
+        if self._liveness.opened_ns is None:
+            return now_ns + self._grace_ns
+        since_ns = max(self._started_ns, self._liveness.opened_ns, self._added_ns.get(name, 0))
+        extensions = GRACE_EXTENSIONS_MAX + len(self._nodes) // NODES_PER_EXTENSION
+        begins_ns = min(max(since_ns, self._liveness.arrived_ns), since_ns + extensions * self._grace_ns)
+        return begins_ns + self._grace_ns + self._liveness.slack_ns
+
+    def _track(self, name: str, now_ns: int) -> None:
+        """Updates the set of lost nodes, so that counting them needs no pass over all nodes."""
+        state, at_ns = self.agent_state(name, now_ns)
+        if state is AgentState.LOST and at_ns is not None:
+            self._lost.add(name, at_ns)
+            return
+        self._spared_until_ns.pop(name, None)
+        if at_ns is None or state is AgentState.SHUTTING_DOWN:
+            self._lost.discard(name)
+        else:
+            self._lost.expect(name, at_ns)
+
+    def _record_disruption(self, lost: list[str], total: int) -> None:
+        message = (
+            f"{len(lost)} of {total} nodes were lost at once. The master or the network may be at fault, so "
+            f"eviction slows down to one node every {self._interval_ns / NS_PER_SECOND:g} s"
+        )
+        for name in lost:
+            node = self._nodes.get("", name)
+            if node is not None:
+                self._recorder.record(node, "Warning", "EvictionSlowed", message)

@@ -1,0 +1,209 @@
+"""The node lifecycle controller: the conditions and taints of nodes. `evictions.py` evicts their pods.
+
+It acts as soon as the connection of an agent closes. It writes a Node only when something about it changes.
+"""
+
+from functools import partial
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.framework.writes import OwnWrites, all_of, unless_gone
+from orchestra.control.controllers.node.health import NodeHealth
+from orchestra.control.controllers.node.plans import lifecycle
+from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
+from orchestra.control.controllers.node.taint_eviction import EvictionsReconciler
+from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
+from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.objects.kinds import NODE, POD
+from orchestra.pb import core
+from orchestra.store.informer import BY_NODE
+
+log = get_logger("controllers.node")
+
+
+class NodesReconciler:
+    """Keeps the Ready condition and the taints of every node, and tells `evictions` whose pods are due.
+
+    The two have a queue each, so that no lost node waits for its mark behind the evictions of others.
+    """
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
+        self._context = context
+        self._objects = context.objects
+        self._liveness = context.liveness
+        self._recorder = context.recorder("node-controller")
+        self._clock = context.clock
+        self._settings = context.settings
+        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._nodes = context.informers.of(NODE)
+        self._pods = context.informers.of(POD)
+        self.informers = (self._nodes, self._pods)
+        self._health = NodeHealth(context, self._nodes, self._recorder)
+        # When each NoExecute taint was first seen, by node and by (key, value); monotonic.
+        self._taints_seen_ns: dict[str, dict[tuple[str, str], int]] = {}
+        # The nodes that may have to evict a new pod: those with a NoExecute taint, and those whose agent is
+        # disconnected or shutting down.
+        self._tainted: set[str] = set()
+        self._ailing: set[str] = set()
+        self.cut_off = CutOffNodes()
+        self.evictions = EvictionsReconciler(
+            context, context.recorder("taint-eviction-controller"), self._health, self.cut_off, self._plan
+        )
+        self._nodes.subscribe(self._node_changed)
+        self._pods.subscribe(self._pod_changed)
+        context.liveness.subscribe(self._liveness_changed)
+
+    @property
+    def disruption(self) -> Disruption:
+        """How much of the cluster is lost."""
+        return self._health.disruption
+
+    def all_keys(self) -> list[str]:
+        """Every node."""
+        return list(self._nodes.names())
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if new is not None:
+            self.queue.add(new.metadata.name)
+            is_tainted = any(taint.effect == lifecycle.NO_EXECUTE for taint in new.spec.taints[:])
+            (self._tainted.add if is_tainted else self._tainted.discard)(new.metadata.name)
+            if old is None:
+                self._health.added(new.metadata.name)
+        elif old is not None:
+            name = old.metadata.name
+            self._taints_seen_ns.pop(name, None)
+            self._tainted.discard(name)
+            self._ailing.discard(name)
+            self.cut_off.discard(name)
+            self._liveness.forget(name)
+            self._health.removed(name)
+            # With one node less the disruption may be another one.
+            self.queue.add(name)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        """Queues the node of a pod if it is lost, tainted or shutting down: it may have to evict the pod."""
+        if new is not None and (self._tainted or self._ailing):
+            name = new.spec.nodeName
+            if name in self._tainted or name in self._ailing:
+                self.queue.add(name)
+
+    def _liveness_changed(self, node: str) -> None:
+        session = self._liveness.state(node)
+        is_ailing = session is not None and (not session.connected or session.shutdown is not None)
+        (self._ailing.add if is_ailing else self._ailing.discard)(node)
+        self.queue.add(node)
+        self._health.changed(node)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Updates the node's condition and taints, and queues its evictions once their time has come."""
+        await self._cut_off_lost()
+        await self._writes.seen(key, self._nodes, self._pods)
+        if (planned := self._plan(key)) is None:
+            return DONE
+        observed, plan = planned
+        if not observed.is_cut_off:
+            # Pods come first, so that Services stop using them as soon as possible.
+            await all_of([partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready])
+        if plan.condition is not None:
+            await self._write_condition(key, observed.node, plan.condition)
+        if plan.taints is not None:
+            await self._write_taints(key, observed.node, plan.taints)
+        if plan.evict or (observed.is_cut_off and plan.unready):
+            self.evictions.queue.add(key)
+        return until(plan.requeue_at_ns, self._clock.monotonic_ns())
+
+    async def _cut_off_lost(self) -> None:
+        """Cuts many lost nodes off before any is written, so that a Service drops all their pods together."""
+        health = self._health
+        is_due = health.lost_count >= self._settings.many_lost_nodes and health.lost_count > len(self.cut_off)
+        if is_due and health.disruption is not Disruption.FULL:
+            for name in health.lost_names():
+                if name not in self.cut_off:
+                    self._plan(name)
+                    await yield_if_due()
+
+    def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
+        """Brings the disruption up to date, and plans a node by it. Returns None if there is no such node."""
+        now_ns = self._clock.monotonic_ns()
+        for name in self._health.update_disruption(now_ns):
+            self.queue.add(name)
+        node = self._nodes.get("", key)
+        if node is None:
+            return None
+        state, at_ns = self._health.agent_state(key, now_ns)
+        lost = self._health.lost_count
+        not_before_ns = self._health.evict_not_before_ns(key)
+        if state is not AgentState.LOST or self._health.disruption is Disruption.FULL:
+            self.cut_off.discard(key)
+        elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
+            self.cut_off.add(key, at_ns or 0)
+            wave_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
+            not_before_ns = max(not_before_ns, wave_ns)
+        observed = NodeObserved(
+            node=node,
+            agent=state,
+            pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
+            eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
+            disruption=self._health.disruption,
+            lease_ns=self._context.lease_ns,
+            lost_at_ns=at_ns or 0,
+            awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
+            evict_not_before_ns=not_before_ns,
+            taints_seen_ns=self._update_taints_seen(node, now_ns),
+            shutdown=self._shutdown(key),
+            is_cut_off=key in self.cut_off,
+        )
+        return observed, lifecycle.plan(observed, now_ns, self._clock.wall_ns())
+
+    def _shutdown(self, name: str) -> ShutdownDeadlines | None:
+        """The deadlines of a node that is shutting down; None if there is no other node for its pods."""
+        own = self._liveness.state(name)
+        if own is None or own.shutdown is None:
+            return None
+        others = any(each.connected and each.shutdown is None for each in self._liveness.nodes().values())
+        return own.shutdown if others else None
+
+    def _update_taints_seen(self, node: core.Node, now_ns: int) -> dict[tuple[str, str], int]:
+        before = self._taints_seen_ns.get(node.metadata.name, {})
+        seen = {
+            (taint.key, taint.value): before.get((taint.key, taint.value), now_ns)
+            for taint in node.spec.taints
+            if taint.effect == lifecycle.NO_EXECUTE
+        }
+        self._taints_seen_ns[node.metadata.name] = seen
+        return seen
+
+    async def _write_condition(self, key: str, node: core.Node, written: core.NodeCondition) -> None:
+        before = lifecycle.ready_condition(node)
+
+        def change(live: core.Node) -> bool:
+            for found in live.status.conditions:
+                if found.type == written.type:
+                    found.CopyFrom(written)
+                    return True
+            live.status.conditions.append(written)
+            return True
+
+        if await unless_gone(self._writes.mutate(key, node, change, subresource="status")) is None:
+            return
+        if before is None or before.status != written.status:
+            ready = written.status == "True"
+            if not ready:
+                log.warning("node is not ready", node=key, reason=written.reason)
+            reason = "NodeReady" if ready else "NodeNotReady"
+            self._recorder.record(node, "Normal", reason, f"Node {key} status is now: {reason}")
+
+    async def _write_taints(self, key: str, node: core.Node, taints: tuple[core.Taint, ...]) -> None:
+        managed = lifecycle.MANAGED_TAINTS
+
+        def change(live: core.Node) -> bool:
+            others = [taint for taint in live.spec.taints if taint.key not in managed]
+            del live.spec.taints[:]
+            live.spec.taints.extend([*others, *(taint for taint in taints if taint.key in managed)])
+            return True
+
+        await unless_gone(self._writes.mutate(key, node, change))

@@ -1,0 +1,89 @@
+"""The disruption controller: keeps the status of PodDisruptionBudgets."""
+
+from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.framework.selector_index import Selectors
+from orchestra.control.controllers.framework.writes import unless_gone
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, UntypedObject, kind_of
+from orchestra.objects.policies import budgets
+from orchestra.objects.selectors import NOTHING
+from orchestra.objects.times import ns_of
+from orchestra.store.objects.evicting import custom_replicas
+
+
+class BudgetsReconciler:
+    """Counts the pods of each budget, and writes the counts to its status.
+
+    An eviction counts the pods again by itself, so an outdated status never lets one through.
+    """
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._recorder = context.recorder("controllermanager")
+        self._budgets = context.informers.of(POD_DISRUPTION_BUDGET)
+        self._pods = context.informers.of(POD)
+        self._owners = {kind: context.informers.of(kind) for kind in KINDS if kind.scalable}
+        self._selectors = Selectors(context.selections, lambda key, old, new: self.queue.add(key))
+        self._budgets.subscribe(self._budget_changed)
+        for owners in self._owners.values():
+            owners.subscribe(self._owner_changed)
+        context.informers.of_all(lambda kind: not kind.is_built_in, self._owner_changed)
+        self.informers = (self._budgets, self._pods, *self._owners.values())
+
+    def all_keys(self) -> list[Key]:
+        """Every budget."""
+        return [key_of(budget) for budget in self._budgets.list()]
+
+    def _budget_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        key = key_of(old if new is None else new)
+        self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
+        self.queue.add(key)
+
+    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
+            for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(new or old)[0])):
+                self.queue.add(key_of(budget))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Writes the budget's status if it has changed."""
+        budget = self._budgets.get(*key)
+        if budget is None:
+            return DONE
+        # An eviction writes the budget and the pod at one revision.
+        await self._pods.wait_revision(int(budget.metadata.resourceVersion))
+        selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
+        now_ns = self._clock.wall_ns()
+        custom = await custom_replicas(
+            selected if budgets.needs_replicas(budget) else (),
+            self._objects.kinds,
+            lambda *named: unless_gone(self._objects.get(*named)),
+        )
+        status = budgets.status_of(
+            budget, selected, lambda kind, name: self._owners[kind].get(key[0], name), now_ns, custom
+        )
+        if status != budget.status:
+            counted = copy_of(budget)
+            counted.status.CopyFrom(status)
+            await self._objects.update(counted, subresource="status")
+            if problem := budgets.problem_of(status):
+                self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
+        expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
+        return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(selected)))
+
+
+def _counted(owner: UntypedObject) -> object:
+    if not kind_of(owner).is_built_in:
+        return owner.metadata.generation
+    return owner.spec.replicas, budgets.scalable_controller(owner)

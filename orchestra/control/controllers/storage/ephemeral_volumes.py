@@ -1,0 +1,82 @@
+"""Creates the claims of pods' ephemeral volumes. Each belongs to its pod, and is deleted with it."""
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.control.controllers.plans.pods import is_active
+from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.volumes import claim_name
+from orchestra.objects.volumes.matching import claim_key
+from orchestra.pb import core, meta, storage
+from orchestra.store.parts import NO_PART
+from orchestra.store.volume_caches import VolumeCaches
+
+
+class EphemeralVolumesReconciler:
+    """Creates the missing claims of each pod's ephemeral volumes. Its keys are those of pods."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._recorder = context.recorder("ephemeral_volume")
+        self._caches = caches = VolumeCaches(context.informers)
+        self.informers = (caches.pods, caches.claims)
+        caches.pods.subscribe(self._pod_changed, parts=NO_PART)
+        caches.claims.subscribe(self._claim_changed)
+
+    def all_keys(self) -> list[Key]:
+        """The pods that lack a claim."""
+        return [key_of(pod) for pod in self._caches.pods.list() if self._lacking(pod)]
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        # A pod's volumes never change.
+        if old is None and new is not None and self._lacking(new):
+            self.queue.add(key_of(new))
+
+    def _claim_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        for pod in self._caches.pods_with(claim_key(old)) if new is None else ():
+            self._pod_changed(None, pod)
+
+    def _lacking(self, pod: core.Pod) -> list[core.Volume]:
+        return [
+            volume
+            for volume in pod.spec.volumes[:]
+            if volume.volumeSource.HasField("ephemeral")
+            and is_active(pod)
+            and not mirrored(pod)
+            and self._caches.claims.get(pod.metadata.namespace, claim_name(pod, volume)) is None
+        ]
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Creates the claims that a pod lacks."""
+        pod = self._caches.pods.get(*key)
+        if pod is None:
+            return DONE
+        for volume in self._lacking(pod):
+            try:
+                await self._objects.create(_claim(pod, volume))
+            except AlreadyExists:
+                continue
+            except (Forbidden, Invalid) as error:
+                self._recorder.record(
+                    pod, "Warning", "FailedBinding", f'volume "{volume.name}": {error.message}'
+                )
+                raise
+        return DONE
+
+
+def _claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
+    template = volume.volumeSource.ephemeral.volumeClaimTemplate
+    owner = controller_reference(pod)
+    # The claim outlasts its pod, so a deletion in the foreground must not wait for it.
+    owner.ClearField("blockOwnerDeletion")
+    metadata = meta.ObjectMeta(
+        name=claim_name(pod, volume),
+        namespace=pod.metadata.namespace,
+        labels=template.metadata.labels,
+        annotations=template.metadata.annotations,
+        ownerReferences=[owner],
+    )
+    return storage.PersistentVolumeClaim(metadata=metadata, spec=template.spec)

@@ -1,0 +1,56 @@
+"""Creates the built-in StorageClasses, and creates them again when they are deleted. Changes to them stay."""
+
+import contextlib
+from collections.abc import Mapping
+from typing import Final
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists
+from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
+from orchestra.objects import volumes
+from orchestra.objects.kinds import STORAGE_CLASS, UntypedObject
+from orchestra.objects.volumes.copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
+from orchestra.objects.volumes.matching import default_class
+from orchestra.pb import meta, storage
+
+# The parameters of each built-in class, by its name.
+BUILT_IN: Final[Mapping[str, Mapping[str, str]]] = {
+    volumes.LOCAL_CLASS: {},
+    REPLICATED_CLASS: REPLICATED_PARAMETERS,
+}
+
+
+class StorageClassesReconciler:
+    """Creates each built-in StorageClass that is missing. Its keys are the names of the classes."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._classes = context.informers.of(STORAGE_CLASS)
+        self._classes.subscribe(self._changed)
+        self.informers = (self._classes,)
+
+    def all_keys(self) -> list[str]:
+        """The built-in classes."""
+        return list(BUILT_IN)
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        if new is None and old.metadata.name in BUILT_IN:
+            self.queue.add(old.metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Creates a class if it is missing. `local` is the default unless another one is."""
+        if self._classes.get("", key) is not None:
+            return DONE
+        made = storage.StorageClass(
+            metadata=meta.ObjectMeta(name=key),
+            provisioner=volumes.PROVISIONER,
+            parameters=BUILT_IN[key],
+            volumeBindingMode="WaitForFirstConsumer",
+            allowVolumeExpansion=True,
+        )
+        if key == volumes.LOCAL_CLASS and not default_class(self._classes.list()):
+            made.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
+        with contextlib.suppress(AlreadyExists):
+            await self._objects.create(made)
+        return DONE

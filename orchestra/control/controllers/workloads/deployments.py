@@ -1,0 +1,180 @@
+"""The Deployment controller: carries out a rollout step by step."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, ApiError, Conflict
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.plans import (
+    deployment_revisions,
+    deployment_scaling,
+    deployment_status,
+    deployments,
+)
+from orchestra.control.controllers.workloads.plans.deployments import Change, DeploymentObserved
+from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.workloads.templates import same_template
+from orchestra.pb import apps, core
+from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.objects.authors import AUTHOR, writing_as
+
+log = get_logger("controllers.deployment")
+
+
+class DeploymentReconciler:
+    """Rolls every Deployment to its template."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._recorder = context.recorder("deployment-controller")
+        self._clock = context.clock
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
+        self._deployments = self._dependents.owners
+        self._sets = self._dependents.cache
+        self._pods = context.informers.of(POD)
+        self._pods.subscribe(self._pod_changed)
+        self.informers = (self._deployments, self._sets, self._pods)
+
+    def all_keys(self) -> list[Key]:
+        """Every Deployment."""
+        return [key_of(deployment) for deployment in self._deployments.list()]
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        """A Deployment with the strategy Recreate waits until the last old pod has ended."""
+        if old is None or (new is not None and new.status.phase not in FINISHED):
+            return
+        controller = controller_of(old.metadata)
+        if controller is None or controller.kind != REPLICA_SET.kind:
+            return
+        found = self._sets.get(old.metadata.namespace, controller.name)
+        deployment = self._dependents.owner_of(found) if found is not None else None
+        if deployment is not None and not deployment_scaling.is_rolling(deployment):
+            self.queue.add(key_of(deployment))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Takes one step of the rollout."""
+        await self._writes.seen(key, *self.informers)
+        deployment = self._deployments.get(*key)
+        if deployment is None:
+            return DONE
+        plan = deployments.plan(self._observe(deployment), self._clock.wall_ns())
+        await self._dependents.claim(deployment, plan.claim)
+        if plan.create is not None:
+            try:
+                await self._create(deployment, plan.create)
+            except ApiError as error:
+                await self._report_failure(deployment, error)
+                raise
+        for change in plan.changes:
+            await self._change(key, change)
+        for found in plan.delete:
+            # Only if it is as the plan saw it: without pods.
+            await unless_gone(self._writes.delete(key, found, unchanged=True))
+        for event in plan.events:
+            self._recorder.record(deployment, event.type, event.reason, event.message)
+        if plan.revision is not None:
+            # Kubernetes writes it with the status, so webhooks for Deployments themselves do not expect it.
+            with writing_as(replace(AUTHOR.get(), subresource="status")):
+                await self._writes.mutate(key, deployment, _set_revision(plan.revision))
+        if plan.status is not None:
+            await self._writes.write_status(key, deployment, plan.status)
+        return until(plan.requeue_at_ns, self._clock.wall_ns())
+
+    def _observe(self, deployment: apps.Deployment) -> DeploymentObserved:
+        sets = self._dependents.of(deployment)
+        pods: list[core.Pod] = []
+        if not deployment_scaling.is_rolling(deployment):
+            for found in sets:
+                pods += self._pods.by_index(BY_CONTROLLER, found.metadata.uid)
+        return DeploymentObserved(deployment, sets, pods)
+
+    async def _create(self, deployment: apps.Deployment, new: apps.ReplicaSet) -> None:
+        try:
+            await self._writes.create(key_of(deployment), new)
+        except AlreadyExists:
+            await self._resolve_collision(deployment, new)
+
+    async def _resolve_collision(self, deployment: apps.Deployment, new: apps.ReplicaSet) -> None:
+        """The name is taken, either by this Deployment's own new set or by another object.
+
+        Raises: Conflict in the second case. The next reconcile uses another hash, since collisionCount has
+        grown.
+        """
+        key = key_of(deployment)
+        live = await self._objects.get(REPLICA_SET, key[0], new.metadata.name)
+        controller = controller_of(live.metadata)
+        if (
+            controller is not None
+            and controller.uid == deployment.metadata.uid
+            and same_template(live.spec.template, deployment.spec.template)
+        ):
+            self._writes.expect(key, live)
+            return
+
+        def count_collision(live: apps.Deployment) -> bool:
+            live.status.collisionCount += 1
+            return True
+
+        await self._writes.mutate(key, deployment, count_collision, subresource="status")
+        log.info("hash collision", deployment=key, name=new.metadata.name)
+        raise Conflict(f'the name of {REPLICA_SET.resource} "{new.metadata.name}" is taken: trying another')
+
+    async def _report_failure(self, deployment: apps.Deployment, error: ApiError) -> None:
+        """Reports in an event and in the status why the new set cannot be created."""
+        if isinstance(error, Conflict) or is_namespace_terminating(error):
+            return
+        self._recorder.record(deployment, "Warning", "ReplicaSetCreateError", str(error))
+        if not deployment_status.has_deadline(deployment):
+            return
+        status = apps.DeploymentStatus()
+        status.CopyFrom(deployment.status)
+        deployment_status.set_condition(
+            status,
+            deployment_status.PROGRESSING,
+            "False",
+            "ReplicaSetCreateError",
+            f"Failed to create new replica set: {error}",
+            self._clock.wall_ns(),
+        )
+        if status != deployment.status:
+            await self._writes.write_status(key_of(deployment), deployment, status)
+
+    async def _change(self, key: Key, change: Change) -> None:
+        """Scales and annotates a set, if its size is still the one that the plan saw."""
+        before = change.original
+        after = change.changed
+
+        def apply(live: apps.ReplicaSet) -> bool:
+            if live.spec.replicas != before.spec.replicas:
+                raise Conflict(f'{REPLICA_SET.resource} "{live.metadata.name}" was scaled by another')
+            live.spec.replicas = after.spec.replicas
+            if live.spec.minReadySeconds != after.spec.minReadySeconds:
+                live.spec.minReadySeconds = after.spec.minReadySeconds
+            for name, value in after.metadata.annotations.items():
+                live.metadata.annotations[name] = value
+            return True
+
+        await self._writes.mutate(key, before, apply)
+
+
+def _set_revision(revision: str) -> Callable[[apps.Deployment], bool]:
+    def change(live: apps.Deployment) -> bool:
+        live.metadata.annotations[deployment_revisions.REVISION] = revision
+        return True
+
+    return change

@@ -1,0 +1,237 @@
+"""The plan of a StatefulSet: one pod for each ordinal, started, stopped and replaced in order.
+
+An ordinal's pod always has the same name, so its successor cannot be created while it exists.
+`objects/pods/fencing.py` says when a pod may cease to exist.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
+
+from orchestra.base.records import dataclass
+from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.pods import (
+    PodActions,
+    is_active,
+    is_available,
+    is_deleting,
+    is_finished,
+    is_ready,
+    pod_from_template,
+)
+from orchestra.control.controllers.workloads.plans.replica_sets import (
+    BURST_MAX,
+    ReplicaFailure,
+    copy_conditions,
+    next_available_at,
+    ready_in_future,
+)
+from orchestra.objects import intstr
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
+from orchestra.objects.workloads.stateful_sets import (
+    POD_INDEX_LABEL,
+    POD_NAME_LABEL,
+    add_claims,
+    ordinals_of,
+    split_ordinal,
+)
+from orchestra.pb import apps, core
+
+
+@dataclass(frozen=True, slots=True)
+class SetObserved:
+    """The state of a StatefulSet that the plan reads."""
+
+    owner: apps.StatefulSet
+    # The pods that the set controls, and the orphans that it may adopt.
+    pods: Sequence[core.Pod]
+    # The set's revisions. The last one is that of its present template.
+    history: Sequence[apps.ControllerRevision]
+    # How many pods ended so soon after their creation that their replacements have to wait.
+    held: int = 0
+
+    @property
+    def update(self) -> apps.ControllerRevision:
+        """The revision of the set's template."""
+        return self.history[-1]
+
+    @property
+    def current(self) -> apps.ControllerRevision:
+        """The revision of the last complete rollout."""
+        name = self.owner.status.currentRevision
+        return next((each for each in self.history if each.metadata.name == name), self.update)
+
+
+@dataclass(frozen=True, slots=True)
+class SetPlan:
+    """The next actions on a StatefulSet's pods, and when to plan again."""
+
+    actions: PodActions
+    # The wall time at which the next ready pod becomes available.
+    requeue_at_ns: int | None = None
+    # The ordinals of the pods that wait for an earlier pod. The retention policy does not reach them yet.
+    waiting: Collection[int] = ()
+
+
+def revision_of(pod: core.Pod) -> str:
+    """The name of the revision that the pod was made from."""
+    return pod.metadata.labels.get(REVISION_LABEL, "")
+
+
+def plan(observed: SetObserved, now_ns: int) -> SetPlan:
+    """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
+    owner = observed.owner
+    seconds = observed.owner.spec.minReadySeconds
+    members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
+    claimed = claim(owner, members)
+    ordinals = _Ordinals(
+        observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in claimed.owned}, now_ns
+    )
+    create = ordinals.to_create()
+    delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:BURST_MAX]
+    active = [pod for pod in claimed.owned if is_active(pod)]
+    waiting = ordinals.waiting()
+    # A surplus pod stays until it is its turn, even if it has finished, because its claims go only with it.
+    kept = waiting.intersection(ordinals.surplus)
+    finished = [
+        pod for n, pod in ordinals.pods.items() if is_finished(pod) and not is_deleting(pod) and n not in kept
+    ]
+    actions = PodActions(
+        claimed,
+        create=tuple(new_pod(observed, ordinal) for ordinal in create),
+        delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
+        remove=tuple(finished[:BURST_MAX]),
+        reset_ready=ready_in_future(active, seconds, now_ns),
+    )
+    return SetPlan(actions, next_available_at(active, seconds, now_ns), waiting)
+
+
+class _Ordinals:
+    """Chooses the ordinals whose pods are created, scaled down or replaced. `pods` is keyed by ordinal."""
+
+    def __init__(self, observed: SetObserved, pods: Mapping[int, core.Pod], now_ns: int) -> None:
+        spec = observed.owner.spec
+        self.pods = pods
+        self._observed = observed
+        self._is_ordered = spec.podManagementPolicy != "Parallel"
+        self._wanted = ordinals_of(observed.owner)
+        self._available = {
+            n for n, pod in pods.items() if is_active(pod) and is_available(pod, spec.minReadySeconds, now_ns)
+        }
+        self._unavailable_count = len(self._wanted) - sum(n in self._wanted for n in self._available)
+        self.surplus = sorted((n for n in pods if n not in self._wanted), reverse=True)
+
+    def waiting(self) -> set[int]:
+        """Returns the ordinals of the pods at which an ordered set has not arrived.
+
+        It stops at the first wanted pod that is not available, and handles that one only while it is pending.
+        The surplus pods come after all wanted ones.
+        """
+        if not self._is_ordered or not self._unavailable_count:
+            return set()
+        first = next(n for n in self._wanted if n not in self._available)
+        reached = range(self._wanted.start, first)
+        if first in self.pods and self.pods[first].status.phase == "Pending":
+            reached = range(self._wanted.start, first + 1)
+        return {n for n in self.pods if n not in reached}
+
+    def to_create(self) -> list[int]:
+        if self._is_ordered:
+            first = islice((n for n in self._wanted if n not in self._available), 1)
+            missing = [n for n in first if n not in self.pods]
+        else:
+            missing = list(islice((n for n in self._wanted if n not in self.pods), BURST_MAX))
+        return missing[self._observed.held :]
+
+    def to_scale_down(self) -> list[int]:
+        """Returns the surplus ordinals to delete.
+
+        In an ordered set only the last pod goes, and only once all others are available.
+        """
+        due = self.surplus
+        if self._is_ordered:
+            is_healthy = not self._unavailable_count and self._available.issuperset(due[1:])
+            due = due[:1] if is_healthy else []
+        return [n for n in due if is_active(self.pods[n])]
+
+    def to_replace(self, starting: int) -> list[int]:
+        """Returns the ordinals of the outdated pods to replace now, the highest first.
+
+        `starting` is the number of pods that this step creates. Replacing an unready pod costs no
+        availability and needs no budget, so a good template can repair the rollout of a bad one.
+        """
+        owner = self._observed.owner
+        if owner.spec.updateStrategy.type != "RollingUpdate":
+            return []
+        update = self._observed.update.metadata.name
+        current = self._observed.current.metadata.name
+        span = _updated_ordinals(owner)
+        pods = {n: self.pods[n] for n in sorted(self.pods, reverse=True) if n in span}
+        outdated = [n for n, pod in pods.items() if is_active(pod) and revision_of(pod) != update]
+        if abandoned := [n for n in outdated if revision_of(pods[n]) != current and not is_ready(pods[n])]:
+            return abandoned
+        share = owner.spec.updateStrategy.rollingUpdate.maxUnavailable
+        limit = max(1, intstr.resolve(share, len(self._wanted), round_up=False))
+        under_way = starting + len(pods.keys() - self._available - set(outdated))
+        budget = limit - self._unavailable_count
+        if self._is_ordered and (self._unavailable_count or self.surplus):
+            budget = 0
+        due = []
+        for n in outdated[: max(0, limit - under_way)]:
+            if is_ready(pods[n]):
+                if budget <= 0:
+                    break
+                budget -= 1
+            due.append(n)
+        return due
+
+
+def _updated_ordinals(owner: apps.StatefulSet) -> range:
+    return ordinals_of(owner)[owner.spec.updateStrategy.rollingUpdate.partition :]
+
+
+def new_pod(observed: SetObserved, ordinal: int) -> core.Pod:
+    """The pod of an ordinal. Below the partition it has the old template."""
+    owner = observed.owner
+    revision = observed.update
+    template = observed.owner.spec.template
+    if ordinal not in _updated_ordinals(owner) and (old := template_in(observed.current)) is not None:
+        revision = observed.current
+        template = old
+    pod = pod_from_template(
+        apps.StatefulSet(metadata=owner.metadata, spec=apps.StatefulSetSpec(template=template))
+    )
+    name = pod.metadata.name = pod.spec.hostname = f"{owner.metadata.name}-{ordinal}"
+    if owner.spec.serviceName:
+        pod.spec.subdomain = owner.spec.serviceName
+    pod.metadata.labels.update(
+        {POD_NAME_LABEL: name, POD_INDEX_LABEL: str(ordinal), REVISION_LABEL: revision.metadata.name}
+    )
+    add_claims(pod.spec, owner.spec.volumeClaimTemplates, name)
+    return pod
+
+
+def status(
+    observed: SetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
+) -> apps.StatefulSetStatus:
+    """Returns the set's new status at the wall time `now_ns`. `pods` are its own after the plan's actions."""
+    owner = observed.owner
+    current = observed.current.metadata.name
+    update = observed.update.metadata.name
+    active = [pod for pod in pods if is_active(pod)]
+    revisions = [revision_of(pod) for pod in active]
+    # Unlike a ReplicaSet, a StatefulSet counts a terminating pod while it is ready, as in Kubernetes.
+    ready = sum(map(is_ready, pods))
+    if len(pods) == ready == revisions.count(update) == owner.spec.replicas:
+        current = update
+    new = apps.StatefulSetStatus(
+        observedGeneration=owner.metadata.generation,
+        replicas=len(pods),
+        readyReplicas=ready or None,
+        availableReplicas=sum(is_available(pod, owner.spec.minReadySeconds, now_ns) for pod in pods),
+        currentReplicas=revisions.count(current) or None,
+        updatedReplicas=revisions.count(update) or None,
+        currentRevision=current,
+        updateRevision=update,
+    )
+    copy_conditions(new, owner.status, failure, now_ns)
+    return new

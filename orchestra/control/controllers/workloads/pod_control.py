@@ -1,0 +1,167 @@
+"""Creates, deletes and adopts the pods of a workload, as its plan says."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import nullcontext
+from dataclasses import field
+from functools import partial
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import ApiError
+from orchestra.base.records import dataclass
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.writes import (
+    OwnWrites,
+    all_of,
+    is_namespace_terminating,
+    unless_gone,
+)
+from orchestra.control.controllers.plans.pods import PodActions, condition
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.pb import apps, core
+from orchestra.store.events import Recorder
+
+# More creates at once would crowd out the bindings and the status reports of the pods that exist already.
+CREATES_AT_ONCE = 32
+
+
+@dataclass(slots=True)
+class PodChanges:
+    """The pods that were created and deleted. terminating: deleted ones that still run.
+
+    error: of the first create or delete that failed. No further ones were made.
+    """
+
+    created: list[core.Pod] = field(default_factory=list)
+    deleted: set[str] = field(default_factory=set)
+    terminating: list[core.Pod] = field(default_factory=list)
+    error: ApiError | None = None
+
+
+class PodControl:
+    """Claims, creates and deletes pods of workloads of one kind, and records an event for each.
+
+    backoff: None for workloads that count failed pods themselves, as Jobs do.
+    Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
+    """
+
+    def __init__(
+        self,
+        context: ControllerContext,
+        dependents: Dependents,
+        writes: OwnWrites[Key],
+        backoff: PodBackoff | None,
+        recorder: Recorder,
+    ) -> None:
+        self._clock = context.clock
+        self._objects = context.objects
+        self._dependents = dependents
+        self._writes = writes
+        self._backoff = backoff
+        self._recorder = recorder
+
+    async def apply(self, owner: UntypedObject, actions: PodActions) -> PodChanges:
+        """Carries out the actions. The caller writes the status first, then raises the error of the result.
+
+        Raises: Conflict when a pod cannot be adopted.
+        """
+        await self._dependents.claim(owner, actions.claim)
+        await all_of([partial(self._reset_ready, owner, pod) for pod in actions.reset_ready])
+        changes = PodChanges()
+        try:
+            await all_of([partial(self._delete, owner, pod, changes) for pod in actions.delete])
+            await self._create(owner, actions.create, changes)
+            await all_of([partial(self._remove, owner, pod) for pod in actions.remove])
+        except ApiError as error:
+            changes.error = error
+        return changes
+
+    async def _create(self, owner: UntypedObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
+        """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
+        key = key_of(owner)
+        start = 0
+        size = 1
+        # Equal pods are the same message, and share their admission.
+        series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
+
+        async def create(pod: core.Pod) -> core.Pod:
+            await yield_if_due()
+            created = await series[id(pod)].create()
+            self._writes.expect(key, created)
+            return created
+
+        while start < len(pods):
+            batch = pods[start : start + size]
+            results = await asyncio.gather(*map(create, batch), return_exceptions=True)
+            failed: tuple[core.Pod, BaseException] | None = None
+            for pod, result in zip(batch, results, strict=True):
+                if isinstance(result, BaseException):
+                    failed = failed or (pod, result)
+                    continue
+                changes.created.append(result)
+                self._recorder.record(
+                    owner, "Normal", "SuccessfulCreate", success_message("create", owner, result)
+                )
+            if failed is not None:
+                pod, error = failed
+                if not is_namespace_terminating(error):
+                    message = failure_message("create", owner, pod, error)
+                    self._recorder.record(owner, "Warning", "FailedCreate", message)
+                raise error
+            start, size = start + size, min(size * 2, CREATES_AT_ONCE)
+
+    async def _delete(self, owner: UntypedObject, pod: core.Pod, changes: PodChanges) -> None:
+        try:
+            deleted = await unless_gone(self._delete_own(owner, pod))
+        except ApiError as error:
+            self._recorder.record(
+                owner, "Warning", "FailedDelete", failure_message("delete", owner, pod, error)
+            )
+            raise
+        if deleted is None:
+            return
+        last, removed = deleted
+        changes.deleted.add(pod.metadata.uid)
+        if not removed:
+            changes.terminating.append(last)
+        self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
+
+    async def _delete_own(self, owner: UntypedObject, pod: core.Pod) -> tuple[core.Pod, bool]:
+        with self._backoff.deletion(pod) if self._backoff is not None else nullcontext():
+            return await self._writes.delete(key_of(owner), pod)
+
+    async def _remove(self, owner: UntypedObject, pod: core.Pod) -> None:
+        """Removes a finished pod. It needs no grace period."""
+        deleted = await unless_gone(self._writes.delete(key_of(owner), pod, grace_seconds=0))
+        # Of Kubernetes' controllers, only these two delete the pods that have finished.
+        if deleted is not None and isinstance(owner, apps.StatefulSet | apps.DaemonSet):
+            self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
+
+    async def _reset_ready(self, owner: UntypedObject, pod: core.Pod) -> None:
+        now_ns = self._clock.wall_ns()
+
+        def change(live: core.Pod) -> bool:
+            ready = condition(live, "Ready")
+            if ready is None or ns_of(ready.lastTransitionTime) <= now_ns:
+                return False
+            ready.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
+            return True
+
+        await unless_gone(self._writes.mutate(key_of(owner), pod, change, subresource="status"))
+
+
+def success_message(verb: str, owner: UntypedObject, pod: UntypedObject) -> str:
+    """Returns the message of the event for a write of a pod, in Kubernetes' words."""
+    if isinstance(owner, apps.StatefulSet):
+        return f"{verb} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} successful"
+    return f"{verb.capitalize()}d pod: {pod.metadata.name}"
+
+
+def failure_message(verb: str, owner: UntypedObject, pod: UntypedObject, error: BaseException) -> str:
+    """Returns the message of the event for a failed write of a pod, in Kubernetes' words."""
+    if isinstance(owner, apps.StatefulSet):
+        return f"{verb} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} failed error: {error}"
+    return f"Error {verb.removesuffix('e')}ing: {error}"

@@ -1,0 +1,161 @@
+"""The ReplicaSet and ReplicationController controllers: one reconciler for both kinds."""
+
+from collections import Counter
+from collections.abc import Mapping
+
+from orchestra.aio.time_slicing import run_time_sliced, yield_if_due
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.steps import batches
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    sooner,
+    until,
+)
+from orchestra.control.controllers.framework.status_throttle import SlowLane
+from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.plans import backoff, replica_sets
+from orchestra.control.controllers.workloads.plans.replica_sets import (
+    ReplicaFailure,
+    ReplicasObserved,
+    ReplicasPlan,
+)
+from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
+from orchestra.control.controllers.workloads.pod_counts import PodCensus
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    NODE,
+    POD,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    Kind,
+    UntypedObject,
+)
+from orchestra.store.informer import BY_CONTROLLER
+
+_COMPONENTS: Mapping[Kind, str] = {
+    REPLICA_SET: "replicaset-controller",
+    REPLICATION_CONTROLLER: "replication-controller",
+}
+
+
+class ReplicasReconciler:
+    """Keeps the wanted number of pods for every object of one kind."""
+
+    def __init__(self, context: ControllerContext, kind: Kind) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._kind = kind
+        self._clock = context.clock
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._dependents = Dependents(context, kind, POD, self.queue, self._writes, pod_matters)
+        self._owners = self._dependents.owners
+        self._pods = self._dependents.cache
+        recorder = context.recorder(_COMPONENTS[kind])
+        self._backoff = PodBackoff(context, self._dependents, replica_sets.wanted_replicas, recorder)
+        self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
+        self._census = PodCensus(self._pods)
+        self._lane = SlowLane(context.clock, context.bursts.is_on, self.queue.add)
+        self.informers = (self._owners, self._pods, context.informers.of(NODE))
+
+    def all_keys(self) -> list[Key]:
+        """Every object of the kind."""
+        return [key_of(owner) for owner in self._owners.list()]
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Creates and deletes pods until there are as many as wanted, and reports them in the status."""
+        await self._writes.seen(key, self._owners, self._pods)
+        owner = self._owners.get(*key)
+        if owner is None:
+            self._lane.leave(key)
+            return DONE
+        state = self._backoff.of(owner)
+        observed = await self._observe(owner, state.held)
+        now_ns = self._clock.wall_ns()
+        plan = await run_time_sliced(replica_sets.planning(observed, now_ns))
+        # A pod that has ended meanwhile is held back in the next reconcile.
+        if self._backoff.of(owner).held == state.held:
+            self._backoff.hold(owner, plan.held)
+        changes = await self._control.apply(owner, plan.actions)
+        failure = None
+        if changes.error is not None and not is_namespace_terminating(changes.error):
+            reason = "FailedCreate" if plan.actions.create else "FailedDelete"
+            failure = ReplicaFailure(reason, str(changes.error))
+        elif state.round and not plan.complete:
+            failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
+        await self._write_status(owner, plan, changes, failure, now_ns)
+        if changes.error is not None:
+            raise changes.error
+        if plan.is_burst:
+            return Outcome(0)
+        cooldown_ns = cooldown_for(max(plan.counts.replicas, len(observed.pods)))
+        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
+        return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
+
+    async def _observe(self, owner: UntypedObject, held: int) -> ReplicasObserved:
+        if (counted := self._census.of(owner.metadata.uid, replica_sets.PODS_A_STEP)) is not None:
+            alike, inactive = counted
+            if replica_sets.needs_only_counts(owner, alike) and not self._dependents.orphans_for(owner):
+                return ReplicasObserved(owner, inactive, None, held, alike)
+        pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
+        # Used only to choose which pods to delete.
+        related = await self._related(owner) if len(pods) > replica_sets.wanted_replicas(owner) else None
+        return ReplicasObserved(owner, pods, related, held)
+
+    async def _pods_of(self, owner: UntypedObject) -> list[UntypedObject]:
+        """The pods that an owner controls. Many are read in slices, because they may need decoding."""
+        uid = owner.metadata.uid
+        if self._pods.count_in(BY_CONTROLLER, uid) <= replica_sets.PODS_A_STEP:
+            return self._pods.by_index(BY_CONTROLLER, uid)
+        return [pod async for pod in self._pods.each_in(BY_CONTROLLER, uid)]
+
+    async def _related(self, owner: UntypedObject) -> dict[str, int] | None:
+        """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""
+        controller = controller_of(owner.metadata)
+        if self._kind is not REPLICA_SET or controller is None or controller.kind != DEPLOYMENT.kind:
+            return None
+        related = Counter[str]()
+        for sibling in self._owners.by_index(BY_CONTROLLER, controller.uid):
+            for number, pods in enumerate(batches(await self._pods_of(sibling), replica_sets.PODS_A_STEP)):
+                if number:
+                    await yield_if_due()
+                related.update(replica_sets.count_by_node([pod for pod in pods if is_active(pod)]))
+        return related
+
+    async def _write_status(
+        self,
+        owner: UntypedObject,
+        plan: ReplicasPlan,
+        changes: PodChanges,
+        failure: ReplicaFailure | None,
+        planned_ns: int,
+    ) -> None:
+        """Counts what was just created and deleted too: the next reconcile need not write it again."""
+        deleted = [pod for pod in plan.actions.delete if pod.metadata.uid in changes.deleted]
+        active = plan.counts
+        for pods, times in ((changes.created, 1), (deleted, -1)):
+            if pods:
+                active = active.plus(replica_sets.counts_of(owner, pods, planned_ns), times)
+        terminating = len(plan.terminating) + len(changes.terminating)
+        status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
+        key = key_of(owner)
+        is_changed = status != owner.status
+        if is_changed and not plan.complete and self._can_wait(owner, status) and not self._lane.admits(key):
+            return
+        self._lane.leave(key)
+        if is_changed:
+            await self._writes.write_status(key, owner, status)
+
+    def _can_wait(self, owner: UntypedObject, status: UntypedObject) -> bool:
+        """Whether a new status has only other counts, and no rollout goes by them."""
+        controller = controller_of(owner.metadata)
+        sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()
+        is_rolling = sum(bool(each.spec.replicas or each.status.replicas) for each in sets) > 1
+        return not is_rolling and replica_sets.is_mere_progress(owner.status, status)

@@ -1,0 +1,151 @@
+"""Creates the claims of StatefulSets' pods, and gives them the owners that the retention policy asks for."""
+
+from collections.abc import Collection, Iterable
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, ApiError, Conflict
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.control.controllers.plans.pods import PodActions
+from orchestra.control.controllers.workloads.plans.stateful_set_claims import (
+    VolumeClaim,
+    has_other_controller,
+    is_going,
+    new_claim,
+    owners_of,
+    ties_to_node,
+)
+from orchestra.control.controllers.workloads.pod_control import failure_message, success_message
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, STORAGE_CLASS
+from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
+from orchestra.pb import apps, core, meta
+from orchestra.store.events import Recorder
+
+# The index of claims and of sets, by the namespace and the claims' name without its ordinal.
+_STEM = "claim-stem"
+
+
+def _stem_of_claim(claim: VolumeClaim) -> str:
+    return f"{claim.metadata.namespace}/{split_ordinal(claim.metadata.name)[0]}"
+
+
+def _stems_of_set(owner: apps.StatefulSet) -> Iterable[str]:
+    namespace, name = key_of(owner)
+    return [f"{namespace}/{claim_name(template, name)}" for template in owner.spec.volumeClaimTemplates]
+
+
+class SetClaims:
+    """The claims of all StatefulSets. It queues a set when one of its claims changes."""
+
+    def __init__(
+        self, context: ControllerContext, queue: WorkQueue[Key], writes: OwnWrites[Key], recorder: Recorder
+    ) -> None:
+        self._queue = queue
+        self._writes = writes
+        self._recorder = recorder
+        self._sets = context.informers.of(STATEFUL_SET)
+        self._claims = context.informers.of(PERSISTENT_VOLUME_CLAIM)
+        self._volumes = context.informers.of(PERSISTENT_VOLUME)
+        self._classes = context.informers.of(STORAGE_CLASS)
+        self.informers = (self._claims, self._volumes, self._classes)
+        self._sets.add_index(_STEM, _stems_of_set)
+        self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))
+        self._claims.subscribe(self._claim_changed)
+        # The uids of the claims for which ConflictingController was recorded. Bound: the existing claims.
+        self._conflicting: set[str] = set()
+
+    def _claim_changed(self, old: VolumeClaim | None, new: VolumeClaim | None) -> None:
+        if old is not None and new is None:
+            self._conflicting.discard(old.metadata.uid)
+        if (claim := new or old) is not None:
+            for owner in self._sets.by_index(_STEM, _stem_of_claim(claim)):
+                self._queue.add(key_of(owner))
+
+    def going(self, owner: apps.StatefulSet, pod_name: str) -> str:
+        """The name of a claim that has to be gone before the pod is created, "" if there is none."""
+        for template in owner.spec.volumeClaimTemplates:
+            claim = self._claims.get(owner.metadata.namespace, claim_name(template, pod_name))
+            if claim is not None and is_going(owner, claim):
+                return str(claim.metadata.name)
+        return ""
+
+    def is_tied(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
+        """Whether a claim ties a new pod to one node. A template stands for a claim that is not there yet."""
+        templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
+        names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
+        claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
+        return any(
+            ties_to_node(claim, self._volumes.get("", claim.spec.volumeName), self._classes.list())
+            for claim in claims
+            if claim is not None
+        )
+
+    async def create(self, owner: apps.StatefulSet, pod: core.Pod) -> None:
+        """Creates the claims that a pod lacks. Raises: ApiError."""
+        for template in owner.spec.volumeClaimTemplates:
+            name = claim_name(template, pod.metadata.name)
+            if self._claims.get(owner.metadata.namespace, name) is not None:
+                continue
+            try:
+                await self._writes.create(key_of(owner), new_claim(owner, template, pod.metadata.name))
+            except ApiError as error:
+                if not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
+                    where = f"for Pod {pod.metadata.name} in StatefulSet {owner.metadata.name}"
+                    failed = f"create Claim {name} {where} failed error: {error}"
+                    self._recorder.record(owner, "Warning", "FailedCreate", failed)
+                raise
+            done = f"create Claim {name} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} success"
+            self._recorder.record(owner, "Normal", "SuccessfulCreate", done)
+
+    async def retain(self, owner: apps.StatefulSet, actions: PodActions, waiting: Collection[int]) -> None:
+        """Applies the retention policy. Call it before the actions, which may remove a claim's pod.
+
+        `waiting` is `SetPlan.waiting`. Raises: Conflict when a claim has changed.
+        """
+        pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.claim.owned}
+        for claim in [each for stem in _stems_of_set(owner) for each in self._claims.by_index(_STEM, stem)]:
+            ordinal = split_ordinal(claim.metadata.name)[1]
+            pod = pods.get(ordinal)
+            if pod is not None:
+                self._report_conflict(owner, claim)
+            owners = owners_of(owner, claim, pod, is_waiting=ordinal in waiting)
+            if owners != list(claim.metadata.ownerReferences):
+                await self._set_owners(owner, claim, pod, owners)
+
+    def _report_conflict(self, owner: apps.StatefulSet, claim: VolumeClaim) -> None:
+        """Records one event when another controller keeps the retention policy from applying to a claim."""
+        if not has_other_controller(owner, claim):
+            self._conflicting.discard(claim.metadata.uid)
+        elif claim.metadata.uid not in self._conflicting:
+            self._conflicting.add(claim.metadata.uid)
+            message = (
+                f"PersistentVolumeClaim {claim.metadata.name} has another controller among its owners, "
+                "so the retention policy is ignored for this claim"
+            )
+            self._recorder.record(owner, "Warning", "ConflictingController", message)
+
+    async def _set_owners(
+        self,
+        owner: apps.StatefulSet,
+        claim: VolumeClaim,
+        pod: core.Pod | None,
+        owners: list[meta.OwnerReference],
+    ) -> None:
+        changed = VolumeClaim()
+        changed.CopyFrom(claim)
+        del changed.metadata.ownerReferences[:]
+        changed.metadata.ownerReferences.extend(owners)
+        try:
+            if await unless_gone(self._writes.update(key_of(owner), changed)) is None:
+                return
+        except ApiError as error:
+            # A conflict only says that the cache is behind.
+            if pod is not None and not isinstance(error, Conflict):
+                message = failure_message("update", owner, pod, error)
+                self._recorder.record(owner, "Warning", "FailedUpdate", message)
+            raise
+        if pod is not None:
+            self._recorder.record(owner, "Normal", "SuccessfulUpdate", success_message("update", owner, pod))
+        names = " and ".join(f"{each.kind} {each.name}" for each in owners)
+        fate = f"will be deleted with {names}" if owners else "will be kept"
+        self._recorder.record(owner, "Normal", "ClaimRetention", f"Claim {claim.metadata.name} {fate}")

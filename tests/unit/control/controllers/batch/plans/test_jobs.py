@@ -1,0 +1,153 @@
+"""The plans of Jobs and CronJobs."""
+
+from typing import Any
+
+import pytest
+
+from orchestra.control.controllers.batch.plans import cron_jobs
+from orchestra.control.controllers.batch.plans.job_counts import STEP_MAX
+from orchestra.control.controllers.batch.plans.job_pods import Streak, earlier_failures, index_of, new_pod
+from orchestra.control.controllers.batch.plans.jobs import plan
+from orchestra.control.controllers.plans.job_tracking import untrack
+from orchestra.objects.kinds import CRON_JOB, JOB
+from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.objects.workloads import jobs
+from orchestra.pb import batch, core
+from tests.unit.objects.test_jobs import INDEXED, stored
+
+NOW = 6000
+
+
+def pods_of(job: batch.Job, *states: str, index: int | None = None, at: int = NOW) -> list[core.Pod]:
+    """states: phases, or Terminating."""
+    pods = [new_pod(job, index) for _ in states]
+    for number, (pod, state) in enumerate(zip(pods, states, strict=True)):
+        pod.metadata.uid, pod.metadata.creationTimestamp.seconds = f"{at}/{index}/{number}", at
+        pod.status.phase = state.replace("Terminating", "Running")
+        if state == "Terminating":
+            pod.metadata.deletionTimestamp.seconds, pod.metadata.deletionGracePeriodSeconds = at + 30, 30
+    return pods
+
+
+@pytest.mark.parametrize(
+    ("spec", "states", "created", "stopped", "reason"),
+    [
+        ({"completions": 3, "parallelism": 5}, "Succeeded Running", 1, 0, ""),
+        ({"completions": 3, "parallelism": 1}, "Running Pending", 0, 1, ""),
+        ({"parallelism": 3}, "Succeeded Running", 0, 0, ""),
+        ({"parallelism": 3}, "Succeeded Failed", 0, 0, "CompletionsReached"),
+        ({"completions": 0}, "", 0, 0, "CompletionsReached"),
+        ({"suspend": True, "activeDeadlineSeconds": 1}, "Running", 0, 1, "JobSuspended"),
+        ({"activeDeadlineSeconds": 1}, "Running", 0, 0, "DeadlineExceeded"),
+        ({"activeDeadlineSeconds": 1}, "Succeeded", 0, 0, "CompletionsReached"),
+        ({"backoffLimit": 1}, "Failed", 1, 0, ""),
+        ({"backoffLimit": 1}, "Failed Failed", 0, 0, "BackoffLimitExceeded"),
+        ({}, "Terminating", 1, 0, ""),
+        ({"podReplacementPolicy": "Failed", "backoffLimit": 0}, "Terminating", 0, 0, ""),
+        ({"template": {"metadata": {"annotations": {AT_MOST_ONE: "true"}}}}, "Terminating", 0, 0, ""),
+        ({**INDEXED, "completions": 2**31 - 1, "parallelism": 100_000}, "", STEP_MAX, 0, ""),
+    ],
+)
+def test_a_step(spec: dict[str, Any], states: str, created: int, stopped: int, reason: str) -> None:
+    job = stored(JOB, **spec)
+    job.status.startTime.seconds = NOW
+    step = plan(job, pods_of(job, *states.split()), Streak(), NOW + 20)
+    said = next((each.reason for each in step.status.conditions), "")
+    assert (len(step.create), len(step.stop), said) == (created, stopped, reason)
+
+
+def test_pods_are_counted_once_although_steps_are_cut_short() -> None:
+    job = stored(JOB, completions=STEP_MAX + 1)
+    pods = pods_of(job, "Failed", *["Succeeded"] * (STEP_MAX + 1))
+    for let_go in (0, 7, 0, STEP_MAX, 0):
+        assert jobs.end_of(job) is None
+        step = plan(job, pods, Streak(), NOW)
+        assert len(step.untrack) <= STEP_MAX
+        job.status.CopyFrom(step.status)
+        for pod in step.untrack[:let_go]:
+            untrack(pod)
+    assert (job.status.succeeded, job.status.failed, jobs.end_of(job).type) == (STEP_MAX + 1, 1, "Complete")
+
+
+def test_the_wait_doubles_with_each_round_of_failures_until_a_success() -> None:
+    job, streak, now, waits = stored(JOB, completions=9, parallelism=2), Streak(), NOW, []
+    for _ in range(7):
+        pods = pods_of(job, "Failed", "Failed", at=now)
+        step = plan(job, pods, plan(job, pods, streak, now).streak, now)
+        assert not step.create
+        waits.append(step.times[0] - now)
+        streak, now = step.streak, step.times[0]
+    assert waits == [10, 20, 40, 80, 160, 320, 360]
+    assert plan(job, pods_of(job, "Succeeded", at=now - 9), streak, now - 9).create
+
+
+def test_a_failed_pod_stays_until_its_successor_knows_the_failures_of_the_index() -> None:
+    job = stored(JOB, **INDEXED, backoffLimitPerIndex=1)
+    failed = pods_of(job, "Failed", index=0)
+    step = plan(job, failed, Streak(), NOW + 10)
+    assert (list(map(earlier_failures, step.create)), step.untrack) == ([(1, 0)], [])
+    assert plan(job, failed + step.create, Streak(), NOW + 10).untrack == failed
+
+
+def test_second_pods_of_an_index_and_pods_of_none_are_stopped() -> None:
+    job = stored(JOB, **INDEXED, parallelism=3)
+    pods = pods_of(job, "Pending", "Running", index=1) + pods_of(job, "Running", index=3)
+    stopped = plan(job, pods, Streak(), NOW).stop
+    assert {(index_of(job, pod), pod.status.phase) for pod in stopped} == {(1, "Pending"), (None, "Running")}
+
+
+@pytest.mark.parametrize(
+    ("spec", "late", "name", "replaced", "notice"),
+    [
+        ({}, 59, None, 0, None),
+        ({}, -600, None, 0, None),
+        ({}, 60, "work-101", 0, None),
+        ({}, 6000, "work-200", 0, None),
+        ({}, 60_030, "work-1100", 0, "TooManyMissedTimes"),
+        ({"startingDeadlineSeconds": 600}, 60_030, "work-1100", 0, None),
+        ({"startingDeadlineSeconds": 5}, 65, "work-101", 0, None),
+        ({"startingDeadlineSeconds": 5}, 66, None, 0, "MissSchedule"),
+        ({"concurrencyPolicy": "Forbid"}, 60, None, 0, "JobAlreadyActive"),
+        ({"concurrencyPolicy": "Replace"}, 60, "work-101", 1, None),
+        ({"concurrencyPolicy": "Replace"}, 1, None, 0, None),
+    ],
+)
+def test_a_cronjob_whose_status_lacks_its_running_job(
+    spec: dict[str, Any], late: int, name: str | None, replaced: int, notice: str | None
+) -> None:
+    cron = stored(CRON_JOB, schedule="* * * * *", suspend=False, **spec)
+    step = cron_jobs.plan(cron, [cron_jobs.plan(cron, [], NOW).create], NOW + late)
+    assert (step.create and step.create.metadata.name) == name
+    assert (len(step.replace), step.notice and step.notice[1]) == (replaced, notice)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "zone", "reason"),
+    [
+        ("0 0 31 2 *", "", "InvalidSchedule"),
+        ("soon", "", "UnparseableSchedule"),
+        ("* * * * *", "Mars/Olympus", "UnknownTimeZone"),
+    ],
+)
+def test_a_schedule_that_cannot_run_is_an_event(schedule: str, zone: str, reason: str) -> None:
+    cron = batch.CronJob(spec={"schedule": schedule, "timeZone": zone})
+    step = cron_jobs.plan(cron, [], NOW)
+    assert (step.create, step.notice[:2]) == (None, ("Warning", reason))
+
+
+def test_the_history_keeps_the_newest_of_each_outcome_and_all_that_run() -> None:
+    cron = stored(CRON_JOB, successfulJobsHistoryLimit=2)
+    ends = ["Suspended", "Complete", "Failed", "Complete", "Failed", "Complete"]
+    owned = [
+        batch.Job(metadata={"name": str(age)}, status={"conditions": [{"type": end, "status": "True"}]})
+        for age, end in enumerate(ends)
+    ]
+    assert cron_jobs.beyond_history(cron, owned) == owned[1:3]
+
+
+@pytest.mark.parametrize("spec", [{}, {**INDEXED, "backoffLimitPerIndex": 1}])
+def test_a_node_whose_clock_is_hours_ahead_does_not_delay_a_retry(spec: dict[str, Any]) -> None:
+    job = stored(JOB, **spec)
+    (pod,) = pods_of(job, "Failed", index=0)
+    pod.status.containerStatuses.add().state.terminated.finishedAt.seconds = NOW + 10_000
+    assert plan(job, [pod], Streak(), NOW).times == [NOW + 10]

@@ -1,0 +1,168 @@
+"""The plan of a node, and the disruption of a cluster."""
+
+from dataclasses import replace
+
+import pytest
+
+from orchestra.control.controllers.node.plans import lifecycle as plans
+from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
+from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.pb import core
+
+S = 10**9
+WALL = 1_700_000_000 * S
+GRACE = S // 2
+
+
+def node(
+    *taints: tuple[str, str], ready: str = "True", reason: str = "AgentReady", cordoned: bool = False
+) -> core.Node:
+    made = core.Node()
+    made.metadata.name = "n1"
+    for key, effect in taints:
+        made.spec.taints.add(key=key, effect=effect)
+    if cordoned:
+        made.spec.unschedulable = True
+    made.status.conditions.add(
+        type="Ready", status=ready, reason=reason, message="the agent's session is open"
+    )
+    return made
+
+
+def pod(
+    name: str = "p", *, tolerates: int | None = None, for_ever: bool = False, leaving: bool = False
+) -> core.Pod:
+    made = core.Pod()
+    made.metadata.name = name
+    made.status.phase = "Running"
+    made.status.conditions.add(type="Ready", status="True")
+    if tolerates is not None or for_ever:
+        toleration = made.spec.tolerations.add(
+            key=plans.UNREACHABLE_TAINT, operator="Exists", effect="NoExecute"
+        )
+        if tolerates is not None:
+            toleration.tolerationSeconds = tolerates
+    if leaving:
+        made.metadata.deletionTimestamp.seconds = 1
+    return made
+
+
+def observe(agent: AgentState, *pods: core.Pod, of: core.Node | None = None, disruption: Disruption = Disruption.NONE,
+            awaited: int | None = None, turn: int = 0) -> NodeObserved:  # fmt: skip
+    return NodeObserved(
+        node=of or node(), agent=agent, pods=pods, eviction_grace_ns=GRACE, disruption=disruption,
+        lost_at_ns=10 * S, awaited_until_ns=awaited, evict_not_before_ns=turn,
+    )  # fmt: skip
+
+
+def planned(observed: NodeObserved, now: int = 10 * S) -> NodePlan:
+    plan = plans.plan(observed, now, WALL)
+    if not plans.needs_pods(observed.node, observed.agent):
+        assert plan == plans.plan(replace(observed, pods=()), now, WALL)
+    return plan
+
+
+@pytest.mark.parametrize(
+    ("total", "lost", "expected"),
+    [
+        (3, 0, Disruption.NONE), (3, 1, Disruption.NONE), (3, 2, Disruption.PARTIAL), (3, 3, Disruption.FULL),
+        (1, 1, Disruption.FULL), (2, 1, Disruption.NONE), (2, 2, Disruption.FULL),
+        (20, 10, Disruption.NONE), (20, 11, Disruption.PARTIAL), (0, 0, Disruption.NONE),
+    ],
+)  # fmt: skip
+def test_disruption(total: int, lost: int, expected: Disruption) -> None:
+    assert plans.disruption_of(total, lost) is expected
+
+
+def test_a_connected_node_stays_as_it_is() -> None:
+    assert planned(observe(AgentState.CONNECTED, pod())) == NodePlan()
+
+
+@pytest.mark.parametrize(
+    ("agent", "before", "status", "reason"),
+    [
+        (AgentState.CONNECTED, node(ready="Unknown", reason="NodeStatusUnknown"), "True", "AgentReady"),
+        (AgentState.LOST, node(), "Unknown", "NodeStatusUnknown"),
+        (AgentState.RESTARTING, node(), "Unknown", "AgentRestarting"),
+    ],
+)
+def test_conditions(agent: AgentState, before: core.Node, status: str, reason: str) -> None:
+    condition = planned(observe(agent, of=before)).condition
+    assert condition is not None
+    assert (condition.status, condition.reason) == (status, reason)
+
+
+LOST = ((plans.UNREACHABLE_TAINT, "NoSchedule"), (plans.UNREACHABLE_TAINT, "NoExecute"))
+
+
+@pytest.mark.parametrize(
+    ("agent", "before", "expected"),
+    [
+        (AgentState.LOST, node(), list(LOST)),
+        (AgentState.LOST, node(("mine", "NoSchedule")), [("mine", "NoSchedule"), *LOST]),
+        (AgentState.CONNECTED, node(("mine", "NoSchedule"), *LOST), [("mine", "NoSchedule")]),
+        (AgentState.CONNECTED, node(cordoned=True), [(plans.UNSCHEDULABLE_TAINT, "NoSchedule")]),
+        (AgentState.CONNECTED, node((plans.UNSCHEDULABLE_TAINT, "NoSchedule")), []),
+        (AgentState.RESTARTING, node(), [(plans.NOT_READY_TAINT, "NoSchedule")]),
+        (AgentState.AWAITED, node(*LOST), None),
+        (AgentState.AWAITED, node(), None),
+        (AgentState.LOST, node(*LOST), None),
+    ],
+)  # fmt: skip
+def test_taints(agent: AgentState, before: core.Node, expected: list[tuple[str, str]] | None) -> None:
+    taints = planned(observe(agent, of=before)).taints
+    assert (None if taints is None else [(t.key, t.effect) for t in taints]) == expected
+
+
+def test_pods_of_a_lost_node_become_unready_at_once_and_are_evicted_after_the_grace() -> None:
+    plan = planned(observe(AgentState.LOST, pod()))
+    assert [p.metadata.name for p in plan.unready] == ["p"]
+    assert (plan.evict, plan.requeue_at_ns) == ((), 10 * S + GRACE)
+    plan = planned(observe(AgentState.LOST, pod()), 10 * S + GRACE)
+    assert [(e.pod.metadata.name, e.force) for e in plan.evict] == [("p", True)]
+    assert plan.requeue_at_ns is None
+
+
+@pytest.mark.parametrize(
+    ("made", "at", "evicted"),
+    [
+        (pod(tolerates=30), 39 * S, False), (pod(tolerates=30), 40 * S, True), (pod(tolerates=0), 11 * S, True),
+        (pod(for_ever=True), 10**6 * S, False), (pod(for_ever=True, leaving=True), 11 * S, True),
+    ],
+)  # fmt: skip
+def test_tolerations(made: core.Pod, at: int, evicted: bool) -> None:
+    assert bool(planned(observe(AgentState.LOST, made), at).evict) is evicted
+
+
+def test_at_most_one_pods_are_evicted_when_the_lease_has_certainly_ended() -> None:
+    for single in (pod(), pod(leaving=True), pod(tolerates=5)):
+        single.metadata.annotations[AT_MOST_ONE] = "true"
+        observed = replace(observe(AgentState.LOST, single, pod("other")), lease_ns=20 * S)
+        early = planned(observed, 31 * S)
+        assert [each.pod.metadata.name for each in early.evict] == ["other"]
+        # The lease, 2 % for the clocks, and 2 s to kill the pod.
+        assert early.requeue_at_ns == 10 * S + 20 * S + 20 * S // 50 + 2 * S
+        forced = [each.force for each in planned(observed, early.requeue_at_ns).evict]
+        assert forced == [single.metadata.HasField("deletionTimestamp"), True]
+
+
+def test_a_restarting_or_awaited_agent_keeps_its_pods() -> None:
+    for agent in (AgentState.RESTARTING, AgentState.AWAITED):
+        plan = planned(observe(agent, pod(), awaited=20 * S))
+        assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((), (), 20 * S)
+
+
+def test_a_disrupted_cluster_evicts_one_node_after_another() -> None:
+    for disruption in (Disruption.PARTIAL, Disruption.FULL):
+        waiting = observe(AgentState.LOST, pod(), disruption=disruption, turn=25 * S)
+        assert planned(waiting, 24 * S).evict == ()
+        assert planned(waiting, 24 * S).requeue_at_ns == 25 * S
+        assert len(planned(waiting, 25 * S).evict) == 1
+    assert planned(observe(AgentState.LOST, pod(), disruption=Disruption.FULL)).unready == ()
+    assert planned(observe(AgentState.LOST, pod(), disruption=Disruption.PARTIAL)).unready
+
+
+def test_a_taint_of_a_user_evicts_gracefully() -> None:
+    tainted = node(("maintenance", "NoExecute"))
+    plan = planned(observe(AgentState.CONNECTED, pod("gone"), pod("leaving", leaving=True), of=tainted))
+    assert [(e.pod.metadata.name, e.force) for e in plan.evict] == [("gone", False)]

@@ -1,0 +1,129 @@
+"""The steps of a reboot, its record and its window."""
+
+from dataclasses import replace
+from datetime import datetime
+
+import pytest
+
+from orchestra.control.controllers.node.plans.reboots import STAGE_SECONDS, Cluster, plan
+from orchestra.objects.nodes.maintenance_windows import parse_window
+from orchestra.objects.nodes.reboots import (
+    ANNOTATION,
+    CANCELLED,
+    DONE,
+    DRAINING,
+    FAILED,
+    REBOOTING,
+    RETURNING,
+    WAITING,
+    Reboot,
+    reboot_of,
+    write_reboot,
+)
+from orchestra.objects.volumes import set_node
+from orchestra.objects.volumes.failover_readiness import STANDING
+from orchestra.objects.workloads.replacements import Workload
+from tests.unit.control.controllers.storage.plans.copies.test_planner import World
+from tests.unit.objects.workloads import node, workload
+
+
+def cluster(stage: str, places: str, **record) -> Cluster:
+    """Node a is at a stage, and b waits for its turn."""
+    nodes, (owner, pods) = [node("a"), node("b")], workload("web", places)
+    begun = Reboot("1", cordoned=True, ready={"web": 2}).at(stage, 0)
+    write_reboot(nodes[0], replace(begun, **record))
+    write_reboot(nodes[1], Reboot("2"))
+    return Cluster(
+        10,
+        nodes,
+        lambda name: [pod for pod in pods if pod.spec.nodeName == name],
+        {"web": Workload(owner, pods)}.get,
+        "daemon".__eq__,
+        3,
+    )
+
+
+@pytest.mark.parametrize(
+    ("stage", "places", "record", "after", "evicted"),
+    [
+        (WAITING, "aa", {}, DRAINING, 0),
+        (DRAINING, "aa", {}, DRAINING, 1),
+        (DRAINING, "aB", {}, DRAINING, 0),
+        (DRAINING, "a?", {}, DRAINING, 1),
+        (DRAINING, "bB", {}, DRAINING, 0),
+        (DRAINING, "bbB", {}, REBOOTING, 0),
+        (DRAINING, "b?", {}, REBOOTING, 0),
+        (DRAINING, "bb", {"masters": 4}, DRAINING, 0),
+        (DRAINING, "aa", {"automatic": True}, CANCELLED, 0),
+        (DRAINING, "aa", {"cordoned": False}, CANCELLED, 0),
+        # These pods are younger than the cordon.
+        (DRAINING, "aa", {"since": -STAGE_SECONDS}, REBOOTING, 0),
+        (DRAINING, "bB", {"since": -STAGE_SECONDS}, FAILED, 0),
+        (REBOOTING, "bb", {}, REBOOTING, 0),
+        (REBOOTING, "bb", {"boot_id": "former"}, RETURNING, 0),
+        (RETURNING, "b?", {}, RETURNING, 0),
+        (RETURNING, "bA", {}, RETURNING, 0),
+        (RETURNING, "ba", {"ready": {"daemon": 1}}, RETURNING, 0),
+        (RETURNING, "ba", {}, DONE, 0),
+    ],
+)
+def test_steps(stage, places, record, after, evicted) -> None:
+    (step,) = plan(cluster(stage, places, **record))
+    assert (step.node.metadata.name, step.reboot.stage, len(step.evict)) == ("a", after, evicted)
+    assert step.orders == (stage == after == REBOOTING)
+
+
+def test_the_last_ready_pod_outwaits_a_back_off() -> None:
+    owner, (last, _) = workload("web", "aa")
+    owner.status.conditions.add(type="ReplicaFailure", reason="BackOff", message="Back-off creating pods")
+    assert Workload(owner, [last]).why_kept(last)
+
+
+def test_a_failure_halts_the_others() -> None:
+    (step,) = plan(cluster(FAILED, "bb"))
+    assert step.reboot == Reboot("2", message="the reboot of a has failed: repeat or cancel it")
+
+
+@pytest.mark.parametrize(("force", "first"), [(False, "b"), (True, "a")])
+def test_a_pod_without_a_controller_holds_up_its_node_only(force: bool, first: str) -> None:
+    found = cluster(WAITING, "a", force=force)
+    found.pods_on("a")[0].metadata.ClearField("ownerReferences")
+    assert [step.node.metadata.name for step in plan(found)] == [first]
+
+
+@pytest.mark.parametrize(
+    "text", ["", "[]", "{}", '{"stage":"Done","since":"x"}', '{"stage":"Done","ready":{"a":[]}}']
+)
+def test_a_damaged_record_is_a_failure(text: str) -> None:
+    damaged = node("a")
+    damaged.metadata.annotations[ANNOTATION] = text
+    assert reboot_of(damaged).stage == FAILED
+
+
+@pytest.mark.parametrize(
+    ("window", "is_open"),
+    [
+        ("01:00-02:00", True),
+        ("00:00-01:00", False),
+        ("sat 23:00-02:00", True),
+        ("sun 23:00-02:00", False),
+        ("sat,sun 02:00-03:00 Europe/Berlin", True),
+        ("mon-fri 00:00-00:00", False),
+    ],
+)
+def test_windows_on_a_sunday_at_one(window: str, is_open: bool) -> None:
+    assert (
+        parse_window(window).is_open(int(datetime.fromisoformat("2026-01-04T01:00Z").timestamp())) == is_open
+    )
+
+
+@pytest.mark.parametrize(
+    ("standing", "now", "stage"),
+    [("owed", 10, DRAINING), ("ageing", 10, DRAINING), ("whole", 10, REBOOTING), ("owed", 1500, REBOOTING)],
+)
+def test_a_reboot_waits_a_while_for_the_last_copy(standing: str, now: int, stage: str) -> None:
+    volume = World().volume
+    set_node(volume, "a")
+    volume.metadata.annotations[STANDING] = standing
+    (step,) = plan(replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume]))
+    assert step.reboot.stage == stage

@@ -1,0 +1,331 @@
+"""The controller of copies on a store in memory: last copies, and pods with several claims.
+
+The test plays the scheduler, the pods' controller and the agents. A folder is the tuple of the rows in it.
+"""
+
+import asyncio
+from collections import defaultdict
+
+import pytest
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import SystemClock
+from orchestra.base.errors import BadRequest
+from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.runner import Controller
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.storage.volume_copies import VolumeCopiesReconciler
+from orchestra.control.scheduling.trial import why_unplaced
+from orchestra.objects import volumes
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.volumes.copies import NO_ROOM, Task, read_copies, write_copies
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING, awaited_copies
+from orchestra.pb import core, meta
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+from orchestra.store.informer import Informers
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.conformance import claims
+from tests.conformance.place import message
+from tests.unit.control.controllers.cluster import RecordedEvents
+
+NODES = ("n1", "n2", "n3")
+# Longer than a failover takes.
+LONG = 500
+
+
+class Site:
+    """Three nodes with one core each. Volumes begin on n1."""
+
+    def __init__(self):
+        self.clock, self.notes, self.leader = SystemClock(), RecordedEvents(), None
+        self.objects = ObjectStore(MemoryStore(), clock=self.clock)
+        self.disks = defaultdict(dict)
+        # What fails, by node or by volume, and how long a copy takes.
+        self.refusals, self.copy_seconds = {}, 1
+
+    async def lead(self, up=NODES, after_planned_stop=False):
+        if self.leader:
+            await self.leader.stop()
+        self.leader, self.liveness, informers = Supervisor("leader"), Liveness(), Informers(self.objects)
+        self.liveness.after_planned_stop = after_planned_stop
+        context = ControllerContext(
+            self.objects,
+            informers,
+            self.liveness,
+            lambda _: self.notes,
+            self.clock,
+            ControllerSettings(),
+            PodLoads(self.clock),
+        )
+        controller = Controller("copies", VolumeCopiesReconciler(context, self.obey, why_unplaced), 24)
+        self.leader.start("informers", informers.run)
+        self.leader.start("copies", controller.run)
+        for node in up:
+            self.liveness.connected(node, "", self.clock.monotonic_ns())
+        await asyncio.sleep(1)
+
+    async def obey(self, commands):
+        (node, command), receiver = commands[0], commands[-1][0]
+        disk = self.disks[node, command.volume]
+        if command.verb in (CopyCommand.SEND, CopyCommand.COPY):
+            rows = disk[command.source]
+            await asyncio.sleep(self.copy_seconds)
+            if why := self.refusals.get(receiver) or self.refusals.get((command.volume, command.target)):
+                raise BadRequest(why)
+            if command.target:
+                self.disks[receiver, command.volume][command.target] = rows
+            return CopyResult(checksum=str(rows))
+        if command.verb in (CopyCommand.RETIRE, CopyCommand.INSTALL) and "data" in disk:
+            disk[command.target] = disk.pop("data")
+        if command.verb == CopyCommand.INSTALL:
+            disk["data"] = disk.pop(command.source)
+        for folder in command.folders:
+            disk.pop(folder, None)
+        return CopyResult(kept=command.target in disk)
+
+    async def add(self, **classes):
+        for name, class_ in classes.items():
+            claim = message(claims.claim(name, volumeName=name, storageClassName=class_))
+            claim.metadata.namespace = "default"
+            ref = {
+                "namespace": "default",
+                "name": name,
+                "uid": (await self.objects.create(claim)).metadata.uid,
+            }
+            path = {"path": f"volumes/{name}/data" if class_ else "/mine"}
+            made = message(claims.volume(name, "n1", local=path, storageClassName=class_, claimRef=ref))
+            if class_:
+                made.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
+                made.metadata.annotations[volumes.PROVIDED] = "1Mi"
+            await self.objects.create(made)
+            self.disks["n1", name]["data"] = ()
+
+    async def pod(self, name, node, names="", cpu="0", **spec):
+        container = {"name": "c", "command": ["true"], "resources": {"requests": {"cpu": {"string": cpu}}}}
+        owner = {"controller": True, "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u"}
+        pod = core.Pod(
+            metadata={"namespace": "default", "name": name, "ownerReferences": [owner]},
+            spec={"nodeName": node, "containers": [container], **spec},
+        )
+        for claim in names:
+            pod.spec.volumes.add(name=claim).volumeSource.persistentVolumeClaim.claimName = claim
+        await self.objects.create(pod)
+        await asyncio.sleep(30)
+
+    async def remove(self, name):
+        await self.objects.delete(POD, "default", name, meta.DeleteOptions(gracePeriodSeconds=0))
+        await asyncio.sleep(0.1)
+
+    async def crash(self, names, **spec):
+        """The node of the pod db is lost, and the pod's replacement waits."""
+        self.liveness.disconnected("n1", None, self.clock.monotonic_ns())
+        await asyncio.sleep(1)
+        await self.replace(names, **spec)
+
+    async def replace(self, names, **spec):
+        await self.remove("db")
+        await self.pod("db", "", names, **spec)
+        await asyncio.sleep(LONG)
+
+    def write(self, name, row):
+        self.disks["n1", name]["data"] += (row,)
+
+    async def volume(self, name):
+        return await self.objects.get(PERSISTENT_VOLUME, "", name)
+
+    async def note(self, name, annotation):
+        return (await self.volume(name)).metadata.annotations.get(annotation, "")
+
+    async def places(self, names):
+        return {volumes.node_of(await self.volume(name)) for name in names}
+
+    async def replicas(self, names):
+        return {read_copies(await self.volume(name)).replica.node for name in names}
+
+    async def move(self, name, node):
+        def ask(volume):
+            copies = read_copies(volume)
+            copies.task = Task("asked", "move", node)
+            write_copies(volume, copies)
+
+        await self.objects.mutate(PERSISTENT_VOLUME, "", name, ask)
+        await asyncio.sleep(30)
+
+
+@pytest.fixture
+async def site():
+    made = Site()
+    await made.objects.ensure_namespaces()
+    for name, parameters in (("twice", {"copySeconds": "180"}), ("once", {})):
+        await made.objects.create(message(claims.storage_class(name, parameters=parameters)))
+    for name in NODES:
+        status = {
+            "allocatable": {"cpu": {"string": "1"}},
+            "conditions": [{"type": "Ready", "status": "True"}],
+        }
+        await made.objects.create(core.Node(metadata={"name": name, "labels": {"name": name}}, status=status))
+    await made.lead()
+    yield made
+    await made.leader.stop()
+
+
+async def running(site, **classes):
+    await site.add(**classes)
+    await site.pod("db", "n1", "".join(classes), "600m")
+
+
+@pytest.mark.parametrize("during_a_copy", [False, True])
+async def test_a_pod_that_has_stopped_gets_a_last_copy_and_fails_over_with_all_it_wrote(site, during_a_copy):
+    await running(site, a="twice")
+    if during_a_copy:
+        site.copy_seconds = 100
+        await asyncio.sleep(180)
+    site.write("a", "paid")
+    await site.remove("db")
+    assert awaited_copies([await site.volume("a")], "n1", [])
+    await asyncio.sleep(2 * site.copy_seconds)
+    assert not awaited_copies([await site.volume("a")], "n1", [])
+    await site.pod("db", "", "a")
+    await site.crash("a")
+    (node,) = await site.places("a")
+    assert node != "n1"
+    assert site.disks[node, "a"]["data"] == ("paid",)
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("stop", ["failed copy", "slow copy", "terminating", "goodbye"])
+async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop, new_leader):
+    await running(site, a="twice")
+    site.write("a", "paid")
+    if stop == "goodbye":
+        site.liveness.said_goodbye("n1")
+    elif stop == "terminating":
+        await site.objects.delete(POD, "default", "db", meta.DeleteOptions(gracePeriodSeconds=30))
+    else:
+        site.refusals, site.copy_seconds = (
+            ({("a", "copy"): "broken"}, 1) if stop == "failed copy" else ({}, 99)
+        )
+        await site.remove("db")
+        await site.pod("db", "", "a")
+        assert bool(awaited_copies([await site.volume("a")], "n1", [])) == (stop == "slow copy")
+    await asyncio.sleep(0.1)
+    if new_leader:
+        await site.lead(("n2", "n3"))
+    await site.crash("a")
+    assert await site.places("a") == {"n1"}
+    (finding,) = (each for each in volume_findings([await site.volume("a")]) if "fail over" in each.problem)
+    assert "stopped in good order" in finding.problem
+
+    site.refusals = {}
+    site.liveness.connected("n1", "", site.clock.monotonic_ns())
+    await asyncio.sleep(LONG)
+    assert (await site.note("a", STANDING), await site.note("a", NO_FAILOVER)) == ("whole", "")
+
+
+@pytest.mark.parametrize("planned", [False, True])
+async def test_a_node_that_is_missing_after_the_masters_were_stopped_has_not_crashed(site, planned):
+    await running(site, a="twice")
+    await site.lead(("n2", "n3"), planned)
+    await site.replace("a")
+    assert (await site.places("a") == {"n1"}) == planned
+
+
+async def test_an_idle_volume_writes_nothing(site):
+    await running(site, a="twice", b="twice")
+    before = site.objects.store.revision
+    await asyncio.sleep(LONG)
+    assert site.objects.store.revision == before
+
+
+async def test_the_claims_of_pods_that_share_one_fail_over_to_one_node(site):
+    await site.add(**dict.fromkeys("abcdef", "twice"))
+    await asyncio.sleep(30)
+    assert await site.replicas("abcdef") == {"n2", "n3"}
+    await site.pod("db", "n1", "abcd")
+    await site.pod("other", "", "def")
+    (node,) = await site.replicas("abcdef")
+    await site.crash("abcd")
+    assert await site.places("abcdef") == {node}
+
+
+@pytest.mark.parametrize("obstacle", ["cordon", "taint", "selector", "full"])
+async def test_a_failover_goes_to_a_node_that_can_run_the_pod(site, obstacle):
+    await running(site, a="twice", b="twice")
+    (first,) = await site.replicas("ab")
+    (other,) = {"n2", "n3"} - {first}
+    site.liveness.disconnected("n1", None, site.clock.monotonic_ns())
+
+    def change(node):
+        node.spec.unschedulable = obstacle == "cordon"
+        if obstacle == "taint":
+            node.spec.taints.add(key="gpu", effect="NoSchedule")
+
+    await site.objects.mutate(NODE, "", first, change)
+    await site.pod("hog", first, cpu="500m" if obstacle == "full" else "0")
+    await site.replace("ab", cpu="600m", nodeSelector={"name": other} if obstacle == "selector" else {})
+    assert await site.places("ab") == {other}
+
+
+async def test_a_failover_waits_until_some_node_has_room_for_the_pod(site):
+    await running(site, a="twice")
+    for node in ("n2", "n3"):
+        await site.pod(node, node, cpu="500m")
+    await site.crash("a", cpu="600m")
+    assert "Insufficient cpu" in await site.note("a", NO_FAILOVER)
+    await site.remove("n3")
+    await asyncio.sleep(30)
+    assert await site.places("a") == {"n3"}
+
+
+@pytest.mark.parametrize(
+    ("class_", "why"), [("once", 'claim "b", whose class is not'), ("", 'reach claim "b"')]
+)
+async def test_a_claim_that_cannot_follow_prevents_the_failover(site, class_, why):
+    await site.add(a="twice", b=class_)
+    await asyncio.sleep(30)
+    await site.pod("db", "n1", "ab")
+    await asyncio.sleep(LONG)
+    await site.crash("ab")
+    assert await site.places("a") == {"n1"}
+    assert why in await site.note("a", NO_FAILOVER)
+
+
+async def test_replicas_leave_a_node_without_room_together(site):
+    await running(site, a="twice", b="twice")
+    (first,) = await site.replicas("ab")
+    site.refusals = {first: NO_ROOM}
+    await asyncio.sleep(LONG)
+    assert await site.replicas("ab") == {"n2", "n3"} - {first}
+    site.refusals = dict.fromkeys(NODES, NO_ROOM)
+    await asyncio.sleep(2 * LONG)
+    before = site.objects.store.revision
+    await asyncio.sleep(2 * LONG)
+    assert site.objects.store.revision == before
+
+
+@pytest.mark.parametrize("fails_at", [None, "", "copy"])
+async def test_a_move_takes_all_claims_of_the_pod_or_none(site, fails_at):
+    await running(site, a="once", b="once", c="twice")
+    site.refusals = {("b", fails_at): "broken"}
+    await site.move("a", "n2")
+    pod = await site.objects.get(POD, "default", "db")
+    assert pod.metadata.HasField("deletionTimestamp") == (fails_at != "")
+    site.write("b", "last")
+    await site.remove("db")
+    await asyncio.sleep(60)
+    node = "n2" if fails_at is None else "n1"
+    assert await site.places("abc") == {node}
+    assert site.disks[node, "b"]["data"] == ("last",)
+    ended = read_copies(await site.volume("a")).ended
+    assert ('claim "b": broken' if fails_at is not None else 'with claim "b", claim "c"') in ended.message
+
+
+async def test_a_move_to_a_node_without_room_for_the_pod_is_refused(site):
+    await running(site, a="once")
+    await site.pod("hog", "n2", cpu="500m")
+    await site.move("a", "n2")
+    assert 'cannot take pod "db" (Insufficient cpu)' in read_copies(await site.volume("a")).ended.message
