@@ -13,7 +13,7 @@ from typing import Self
 from urllib.parse import urlencode
 
 from orchestra.base.addresses import host_port
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 
 REQUEST_SECONDS = 30.0
 # TCP sends an unanswered SYN again after a second.

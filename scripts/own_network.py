@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 
 _MACHINE = netns.current()
 _CAP_SYS_ADMIN = 21

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from orchestra.client import Client
 from orchestra.pb import core, discovery
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 
 PORT = 80
 TARGET_PORT = 8080

@@ -11,19 +11,19 @@ from orchestra.base.live_settings import Live
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.life import instructions
-from orchestra_agent.link.death_notice import DeathNoticeUpdater
-from orchestra_agent.master_handler import MasterHandler
+from orchestra_agent.daemon.local_store import boot_id
+from orchestra_agent.daemon.master_handler import MasterHandler
+from orchestra_agent.daemon.parts import Parts
+from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
+from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
+from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
-from orchestra_agent.node.local_store import boot_id
-from orchestra_agent.parts import Parts
+from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.messages import exit_event
-from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
 log = get_logger("agent")
@@ -60,7 +60,7 @@ class Agent:
             stored = await asyncio.to_thread(parts.store.load, boot_id())
             parts.images.only_folders = runtime.isolation != NAMESPACES
             idle = not recovered.running
-            await parts.images.open(ids.own.maps if idle and ids.machine_user() else None)
+            await parts.images.open(user_ids.own.maps if idle and user_ids.machine_user() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
             parts.proxy.use_sockets(runtime)
@@ -80,7 +80,7 @@ class Agent:
             async with parts.supervisor:
                 if recovered.checkpoints or recovered.sandboxes:
                     # This imports the pods' state machine, which a new node does not need yet.
-                    from orchestra_agent.recovery import recover_pods
+                    from orchestra_agent.pods.managers.recovery import recover_pods
 
                     await recover_pods(recovered, parts.context, parts.registry)
                 await parts.orders.fail_stranded()
@@ -214,7 +214,7 @@ class Agent:
             raise error.__cause__ or error from None
 
     async def _serve_metrics(self) -> None:
-        from orchestra_agent.node.metrics import serve
+        from orchestra_agent.server.monitoring.prometheus import serve
 
         parts = self.parts
         settings = parts.settings

@@ -7,9 +7,9 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.security.auth.tokens import JoinString
-from orchestra_agent.life.plans import BackoffPlan
+from orchestra_agent.network.pod_network.host_ports import PORT_RANGE_DEFAULT
 from orchestra_agent.node.pressure import Signal
-from orchestra_agent.services.host_ports import PORT_RANGE_DEFAULT
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 
 
 @dataclass(frozen=True, slots=True)

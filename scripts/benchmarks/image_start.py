@@ -9,7 +9,7 @@ from pathlib import Path
 from statistics import median
 
 from orchestra.pb import core
-from orchestra_agent.life.security import security_of
+from orchestra_agent.pod_model.spec.security import security_of
 from orchestra_agent.runtime.contract import ContainerSpec, Root, SandboxSpec
 from orchestra_agent.runtime.local import LocalRuntime
 from scripts.benchmarks.figures import Figure, latency

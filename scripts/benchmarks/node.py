@@ -9,7 +9,7 @@ from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
-from orchestra_agent.network.obstacles import missing_privilege
+from orchestra_agent.network.prerequisites import missing_privilege
 from orchestra_agent.runtime.contract import ContainerSpec, SandboxSpec
 from orchestra_agent.runtime.local import LocalRuntime
 from scripts.benchmarks import anchors

@@ -13,7 +13,7 @@ from orchestra.aio.rpc.services import stub
 from orchestra.client import Client
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.security.auth.tokens import JOIN_VARIABLE
-from orchestra_agent.leftovers import remove_network, stop_leftovers
+from orchestra_agent.daemon.cleanup import remove_network, stop_leftovers
 from scripts.chaos_scenarios.dialling import dial
 from scripts.chaos_scenarios.network import Network
 from scripts.chaos_scenarios.processes import Program

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 
 PREFIX = "orch-chaos"
 CENTRE = "net"

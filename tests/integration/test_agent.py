@@ -15,11 +15,11 @@ import pytest
 from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.agent import Agent
-from orchestra_agent.leftovers import stop_leftovers
+from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.main import run_agent
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.simulated import run_simulated
+from orchestra_agent.simulation.agents import run_simulated
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import comm
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read

@@ -13,7 +13,7 @@ from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
 from tests.needs import needs_pod_network
 from tests.waiting import Wait, until

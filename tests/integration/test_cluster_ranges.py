@@ -11,7 +11,7 @@ from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.base.errors import OrchestraError
 from orchestra.master import machine_networks
 from orchestra.objects.network.ranges import joined, ranges_of
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from tests.integration.access.secure_master import secure_master
 from tests.needs import needs_pod_network
 from tests.waiting import until

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from orchestra.pb import core
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.launcher import SpawnerFiles
-from orchestra_agent.volumes.removal import remove_tree
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import main_of, pod, running, seen, settings
 from tests.variants import exhaustive_except

@@ -12,7 +12,7 @@ from orchestra.control.agents.pace import SMALL, Pace
 from orchestra.objects.kinds import POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
-from orchestra_agent.simulated import SimulatedAgent
+from orchestra_agent.simulation.agents import SimulatedAgent
 from tests.integration.scripted_agent import pod_on
 from tests.integration.test_leader_forwarding import Master, connected, masters
 from tests.waiting import until

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.life.security import DEFAULT_CAPABILITIES, capability_mask
+from orchestra_agent.pod_model.spec.security import DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import privilege, syscalls

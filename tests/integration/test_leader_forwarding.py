@@ -27,8 +27,8 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.election import Leader
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra_agent.link.session import MasterSession
-from orchestra_agent.simulated import SimulatedAgent
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.simulation.agents import SimulatedAgent
 from tests.integration.clusters import patient_client
 from tests.waiting import DEADLINE_SECONDS, until
 
@@ -157,7 +157,9 @@ async def test_an_agent_is_referred_to_the_leader_and_learns_all_addresses() -> 
 def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the end of the election ends an agent's waiting, not a timeout."""
     monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 10 * DEADLINE_SECONDS)
-    monkeypatch.setattr("orchestra_agent.link.session._WELCOME_TIMEOUT_S", 10 * DEADLINE_SECONDS)
+    monkeypatch.setattr(
+        "orchestra_agent.masters.session.master_session._WELCOME_TIMEOUT_S", 10 * DEADLINE_SECONDS
+    )
 
 
 @pytest.mark.usefixtures("held_for_long")

@@ -10,9 +10,9 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life.environment import EnvironmentFailure
-from orchestra_agent.pods import runs
-from orchestra_agent.pods.launch import container_spec
+from orchestra_agent.pod_model.spec.environment import EnvironmentFailure
+from orchestra_agent.pods.containers import runner
+from orchestra_agent.pods.containers.container_spec import container_spec
 from orchestra_agent.runtime.contract import ContainerSpec
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import is_running, main_of, pod, running, said, seen, settings
@@ -125,7 +125,7 @@ async def test_what_a_container_waits_for_may_come_while_it_is_refused(
                 agent.parts.context.configs.handle(order)
                 raise
 
-        monkeypatch.setattr(runs, "container_spec", overtaken)
+        monkeypatch.setattr(runner, "container_spec", overtaken)
         wanted = pod("patient", ["sh", "-c", 'echo "$WORD"; exec sleep 1000'])
         source = wanted.spec.containers[0].env.add(name="WORD").valueFrom.configMapKeyRef
         source.localObjectReference.name, source.key = "late", "word"

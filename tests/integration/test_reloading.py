@@ -15,7 +15,7 @@ from orchestra.base.errors import ApiError
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
-from orchestra_agent.leftovers import stop_leftovers
+from orchestra_agent.daemon.cleanup import stop_leftovers
 from tests.integration.access.secure_master import Callers
 from tests.integration.api_master import serving
 from tests.integration.test_agent import is_running, main_of, pod, said, seen

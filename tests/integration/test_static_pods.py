@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core
-from orchestra_agent.pods import static
+from orchestra_agent.pods.managers import static_pods
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import is_running, main_of, running, said, seen, settings
 from tests.integration.test_surviving import rebooted
@@ -97,14 +97,14 @@ async def test_a_file_that_is_written_while_it_is_read_starts_its_pod_once(
     file = folder / "web.yaml"
     file.touch()
     asked: list[str] = []
-    read = static.read_pods
+    read = static_pods.read_pods
 
     def late(paths: Mapping[Path, str], node: str) -> dict[Path, core.Pod | str]:
         asked.append(paths[file])
         file.write_text(MANIFEST.format(name="web", word="once", marks=marks))
         return read(paths, node)
 
-    monkeypatch.setattr(static, "read_pods", late)
+    monkeypatch.setattr(static_pods, "read_pods", late)
     async with serving() as master, running(settings(master, tmp_path, manifest_dir=folder)):
         mirror = await seen(master, "web-n1", is_running)
         assert [mirror.metadata.annotations["kubernetes.io/config.hash"]] == asked[1:]
@@ -152,7 +152,7 @@ async def test_after_a_restart_of_the_machine_they_go_on_counting(
             await agent.parts.store.flush()
         await rebooted(given.data_dir)
         # What is known already is not read again.
-        monkeypatch.setattr(static, "read_pods", lambda *_: pytest.fail("read again"))
+        monkeypatch.setattr(static_pods, "read_pods", lambda *_: pytest.fail("read again"))
         async with running(settings(master, tmp_path, manifest_dir=folder)):
             await seen(master, "web-n1", lambda p: is_running(p) and main_of(p).restartCount == 1)
             await until(lambda: words(marks), lambda found: found == ["up", "up"])

@@ -13,7 +13,7 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from orchestra.pb import core
 from orchestra_agent.agent import Agent
-from orchestra_agent.leftovers import stop_leftovers
+from orchestra_agent.daemon.cleanup import stop_leftovers
 from tests.integration.api_master import serving
 from tests.integration.cuttable import Cuttable
 from tests.integration.machine import exists

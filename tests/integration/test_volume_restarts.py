@@ -6,7 +6,7 @@ from pathlib import Path
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra_agent.reset import reset
+from orchestra_agent.daemon.reset import reset
 from tests.conformance.claims import claim, user
 from tests.conformance.place import Place
 from tests.integration.clusters import PATIENT, patient_client

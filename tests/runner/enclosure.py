@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import NoReturn
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner import syscalls
 
 _NAMED_NETWORKS = "/run/netns"

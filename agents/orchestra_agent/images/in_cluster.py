@@ -13,11 +13,11 @@ from orchestra.objects.nodes.images import SHARED_MAX, largest_images
 from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.identity.node import NodeIdentity
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.store import NodeImages
-from orchestra_agent.life.image_settings import stands_on_node
-from orchestra_agent.link.session import MasterSession
+from orchestra_agent.masters.identity.node_identity import NodeIdentity
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.pod_model.spec.image_settings import stands_on_node
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.node.tree_removal import remove_tree
 
 # A published folder holds a tree of files, and a file with what the puller knows about that tree.
 FILES: Final = "fs"

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, POLICIES_ENFORCED, USER_NAMESPACE
 from orchestra.objects.pods.path_faults import Fault, Trouble, describe
 from orchestra.pb import core
-from orchestra_agent.network.layout import Layout
-from orchestra_agent.network.peers import Paths
+from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.routing.peers import Paths
 
 _NAMES_SHOWN = 3
 

@@ -16,11 +16,18 @@ from ipaddress import ip_network
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.rtnetlink import LOCAL, LOCAL_TABLE, OUR_PROTOCOL, Neighbour, Route, Rtnetlink
-from orchestra_agent.network import iptables, nftables
-from orchestra_agent.network.layout import CLOSE_WAIT_SECONDS, GATEWAYS, Layout, Names, mac_of
-from orchestra_agent.network.ruleset import removal
+from orchestra_agent.network.addressing.layout import CLOSE_WAIT_SECONDS, GATEWAYS, Layout, Names, mac_of
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.rtnetlink import (
+    LOCAL,
+    LOCAL_TABLE,
+    OUR_PROTOCOL,
+    Neighbour,
+    Route,
+    Rtnetlink,
+)
+from orchestra_agent.network.netfilter import iptables, nftables
+from orchestra_agent.network.netfilter.ruleset import removal
 from orchestra_agent.runtime.spawner import process_tags
 
 log = get_logger("agent.network")

@@ -16,26 +16,27 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.ip import Range
-from orchestra_agent.life.instructions import RecordEvent
-from orchestra_agent.network import condition, devices, nftables, obstacles
-from orchestra_agent.network.covered_ports import CoveredPorts
-from orchestra_agent.network.firewall import Firewall
-from orchestra_agent.network.frontends import MASTERS, serves_node_ports
-from orchestra_agent.network.health_ports import HealthPorts, ServiceHealth
-from orchestra_agent.network.kernel_services import has_tables
-from orchestra_agent.network.layout import Family, Layout, Names
-from orchestra_agent.network.node_routes import NodeRoutes
-from orchestra_agent.network.peers import PeerRoutes, address_of
-from orchestra_agent.network.pod_links import PodLinks
+from orchestra_agent.network import condition, devices, prerequisites
+from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.fallback.loader import Fallback
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.ip import Range
+from orchestra_agent.network.load_balancer.health_ports import HealthPorts, ServiceHealth
+from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.netfilter.kernel_services import has_tables
+from orchestra_agent.network.netfilter.shadowed_ports import CoveredPorts
+from orchestra_agent.network.pod_network.links import PodLinks
+from orchestra_agent.network.routing.firewall import Firewall
+from orchestra_agent.network.routing.node_routes import NodeRoutes
+from orchestra_agent.network.routing.peers import PeerRoutes, address_of
 from orchestra_agent.network.servers import NetworkServers
-from orchestra_agent.network.topology import Topology
+from orchestra_agent.network.services.frontends import MASTERS, serves_node_ports
+from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node.address import NodeAddress, is_assigned
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.services.fallback.switch import Fallback
-from orchestra_agent.services.proxy import NodePortProxy
 from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
@@ -91,7 +92,7 @@ class NodeNetwork:
         gate.save = listener.save_policies
         gate.record = listener.record
         gate.changed = listener.changed
-        self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
+        self._unable = prerequisites.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
         self.label = HOST if self._unable else VXLAN if needs_tunnel else PODS
@@ -190,7 +191,7 @@ class NodeNetwork:
             "paths": self._routes.follow_checks,
         }
         if netns.node.is_apart:
-            from orchestra_agent.rootless.joining import keep_network
+            from orchestra_agent.network.rootless.setup import keep_network
 
             supervisor.start("network-keeper", keep_network)
         else:
@@ -298,7 +299,7 @@ class NodeNetwork:
         except ValueError as error:
             self._why_not = str(error)
             return None
-        if why := obstacles.unfit_address(layout):
+        if why := prerequisites.unfit_address(layout):
             self._why_not = why
             return None
         if layout.families == self._refused:
@@ -326,7 +327,7 @@ class NodeNetwork:
         if not has_gateway:
             await in_thread(devices.remove, self._names)
         await in_thread(devices.remove_abandoned, self._names)
-        if why := await in_thread(obstacles.overlap, layout):
+        if why := await in_thread(prerequisites.overlap, layout):
             return why
         await in_thread(devices.make_gateway, layout)
         await self._use(layout, sync=True)

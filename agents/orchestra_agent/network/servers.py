@@ -14,20 +14,20 @@ from orchestra.aio.waiting import first_of
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.ip import Ip
-from orchestra_agent.life.instructions import RecordEvent
-from orchestra_agent.network.frontends import Frontend, Target, dns_frontends
-from orchestra_agent.network.kernel_services import DNS_SERVER, KernelServices
-from orchestra_agent.network.layout import Layout
+from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.ip import Ip
+from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
+from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.frontends import Frontend, Target, dns_frontends
 from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import dns_sockets
-from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 if TYPE_CHECKING:
-    from orchestra_agent.dns.server import DnsServer
-    from orchestra_agent.load_balancer.announcer import Announcer
+    from orchestra_agent.network.dns.server import DnsServer
+    from orchestra_agent.network.load_balancer.announcer import Announcer
 
 # After a start, queries wait up to this long for a master to send the Services. The stored Services lack the
 # last changes, and a client would believe a wrong "no such name". glibc waits for 5 s.
@@ -149,14 +149,14 @@ class NetworkServers:
             await (moved if self._gateway is None else first_of(moved, serve()))
 
     async def _serve_dns(self) -> None:
-        from orchestra_agent.dns.server import DnsServer
+        from orchestra_agent.network.dns.server import DnsServer
 
         self._dns = self._dns or DnsServer(self._catalog, self._cluster)
         await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 
     async def _serve_load_balancers(self) -> None:
         await self._has_load_balancer.wait()
-        from orchestra_agent.load_balancer.announcer import Announcer
+        from orchestra_agent.network.load_balancer.announcer import Announcer
 
         if self._announcer is None:
             self._announcer = Announcer(

@@ -13,8 +13,8 @@ from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABE
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
-from orchestra_agent.node.own_programs import own_platform, own_target
-from orchestra_agent.rootless import ids
+from orchestra_agent.node import user_ids
+from orchestra_agent.node.program_platform import own_platform, own_target
 
 _PODS_DEFAULT = 110
 _LABEL_MAX = 63
@@ -91,10 +91,10 @@ def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> 
     }
     if own.platform.variant:
         found[VARIANT] = own.platform.variant
-    if user := ids.machine_user():
+    if user := user_ids.machine_user():
         found[USER_LABEL] = str(user)
-    if ids.own.count:
-        found[IDS_LABEL] = str(ids.own.count)
+    if user_ids.own.count:
+        found[IDS_LABEL] = str(user_ids.own.count)
     if board := label_value(model()):
         found["orchestra.dev/model"] = board
     return {**found, **given}

@@ -10,19 +10,19 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.identity.node_tokens import NodeTokens
 from orchestra_agent.images.contract import ONLY_FOLDERS, Images
-from orchestra_agent.life import instructions
-from orchestra_agent.life.configs import Configs
-from orchestra_agent.life.environment import NodeFacts
-from orchestra_agent.life.plans import BackoffPlan
-from orchestra_agent.life.resize import NodeResources
-from orchestra_agent.life.service_variables import Places, no_places
-from orchestra_agent.network.pod_links import PodLinks
+from orchestra_agent.network.pod_network.host_ports import PortReservations
+from orchestra_agent.network.pod_network.links import PodLinks
+from orchestra_agent.pod_model.lifecycle import instructions
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
+from orchestra_agent.pod_model.lifecycle.resize import NodeResources
+from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.pod_model.spec.service_variables import Places, no_places
 from orchestra_agent.runtime.contract import Runtime
-from orchestra_agent.services.host_ports import PortReservations
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 
 class Reporter(Protocol):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from orchestra.base.clock import Clock
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
-from orchestra_agent.life.instructions import RecordEvent
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 _KEYS_MAX = 1024
 _NAME_MAX = 230

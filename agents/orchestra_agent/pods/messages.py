@@ -2,7 +2,7 @@
 
 from orchestra.base.records import dataclass
 from orchestra.pb import core
-from orchestra_agent.life import events
+from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.runtime.contract import Exit
 
 

@@ -6,7 +6,7 @@ import zlib
 from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.life import checkpoint
+from orchestra_agent.pod_model.lifecycle import checkpoint
 from orchestra_agent.pods.worker_factory import new_worker
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from typing import Final
 
 from orchestra.objects.pods.qos import qos_class
 from orchestra.pb import core
-from orchestra_agent.life.events import EVICTED, REJECTED
 from orchestra_agent.node.pressure import is_never_evicted
+from orchestra_agent.pod_model.lifecycle.events import EVICTED, REJECTED
 
 _MEMORY_TAINT: Final = "node.kubernetes.io/memory-pressure"
 

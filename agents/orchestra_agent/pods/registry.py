@@ -14,8 +14,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life import events
-from orchestra_agent.life.states import Stage
+from orchestra_agent.pod_model.lifecycle import events
+from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pods.messages import Message
 
 if TYPE_CHECKING:

@@ -5,10 +5,10 @@ import asyncio
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life.states import PodState
-from orchestra_agent.life.status import StatusFacts, is_preparing, status_of
-from orchestra_agent.pods.attachment import Attachment
+from orchestra_agent.pod_model.lifecycle.states import PodState
+from orchestra_agent.pod_model.lifecycle.status import StatusFacts, is_preparing, status_of
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.sandboxes.network_attachment import Attachment
 
 # The report of a starting pod waits this long. Most pods run by then, which saves the master a write.
 _PENDING_REPORT_S = 0.15

@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Callable
 
-from orchestra_agent.life import events, instructions
-from orchestra_agent.life.plans import NS
+from orchestra_agent.pod_model.lifecycle import events, instructions
+from orchestra_agent.pod_model.lifecycle.plans import NS
 
 
 class Timers:

@@ -15,30 +15,30 @@ from orchestra.objects.pods.readiness import gates_of, is_doubted, is_ready
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.identity.tokens import PodTokens
-from orchestra_agent.life import checkpoint, events, instructions, resize
-from orchestra_agent.life.admission import refusal
-from orchestra_agent.life.configs import Key
-from orchestra_agent.life.environment import HostPort
-from orchestra_agent.life.machine import PodMachine
-from orchestra_agent.life.plans import NS, ephemeral_plan, plan_of
-from orchestra_agent.life.states import Phase, Stage
-from orchestra_agent.pods.attachment import Attachment
+from orchestra_agent.node import user_ids
+from orchestra_agent.pod_model.lifecycle import checkpoint, events, instructions, resize
+from orchestra_agent.pod_model.lifecycle.machine import PodMachine
+from orchestra_agent.pod_model.lifecycle.plans import NS, ephemeral_plan, plan_of
+from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
+from orchestra_agent.pod_model.spec.admission import refusal
+from orchestra_agent.pod_model.spec.configs import Key
+from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
+from orchestra_agent.pods.containers.pod_images import PodImages
+from orchestra_agent.pods.containers.resizing import Resizing
+from orchestra_agent.pods.containers.runner import Runs
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import AddressChanged, Message, PodChanged
-from orchestra_agent.pods.pod_images import PodImages
 from orchestra_agent.pods.pressure_admission import pressure_failure
 from orchestra_agent.pods.reporting import StatusReporter
-from orchestra_agent.pods.resizing import Resizing
-from orchestra_agent.pods.runs import Runs
-from orchestra_agent.pods.sandbox import PodSandbox
+from orchestra_agent.pods.sandboxes.network_attachment import Attachment
+from orchestra_agent.pods.sandboxes.sandbox import PodSandbox
 from orchestra_agent.pods.timers import Timers
-from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.persistent import VolumeAccess
+from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
 from orchestra_agent.volumes.pod_volumes import PodVolumes
+from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 
 log = get_logger("agent.pod")
 
@@ -188,10 +188,10 @@ class PodWorker(Actor[Message]):
         rejected = refusal(
             self._pod,
             runtime.isolation,
-            ids.machine_user(),
+            user_ids.machine_user(),
             own_network=own_network,
             lacks=runtime.lacks,
-            ids=ids.own.count,
+            ids=user_ids.own.count,
         )
         rejected = rejected or pressure_failure(self._pod, self._context.pressures())
         rejected = rejected or resize.admission_failure(self._pod, self._context.resources_for(self.uid))

@@ -7,11 +7,11 @@ That code is a tenth of an agent's start. A module that every agent loads must t
 from typing import TYPE_CHECKING
 
 from orchestra.pb import core
-from orchestra_agent.life.environment import HostPort
+from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.context import WorkerContext
 
 if TYPE_CHECKING:
-    from orchestra_agent.life.machine import PodMachine
+    from orchestra_agent.pod_model.lifecycle.machine import PodMachine
     from orchestra_agent.pods.worker import PodWorker
 
 

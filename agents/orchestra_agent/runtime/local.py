@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.base.log import get_logger
+from orchestra_agent.network.kernel.sockets import OwnSockets
 from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
@@ -41,7 +42,6 @@ from orchestra_agent.runtime.contract import (
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.spawner.descriptors import close_all
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
-from orchestra_agent.services.sockets import OwnSockets
 
 log = get_logger("agent.runtime")
 

@@ -18,9 +18,9 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes import node_logs
-from orchestra_agent.volumes.disk_use import DiskUse, disk_use
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.volumes.files.disk_use import DiskUse, disk_use
 
 _NAME_MAX = 120
 

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 
 from orchestra.pb import core
-from orchestra_agent.life.environment import EnvironmentFailure
+from orchestra_agent.pod_model.spec.environment import EnvironmentFailure
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.subpath import read_subpath
+from orchestra_agent.volumes.files.subpath import read_subpath
 
 _BYTES_MAX = 1 << 20
 

@@ -9,15 +9,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.pb import core
-from orchestra_agent.life.environment import expand, unknown_references
+from orchestra_agent.pod_model.spec.environment import expand, unknown_references
 from orchestra_agent.runtime.contract import VolumeMount
-from orchestra_agent.volumes.contents import has_contents, is_secret
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.empty_dir import MEMORY
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.host_path import check_shared, check_visible
+from orchestra_agent.volumes.files.subpath import make_subpath
 from orchestra_agent.volumes.node_logs import host_path
-from orchestra_agent.volumes.subpath import make_subpath
+from orchestra_agent.volumes.sources.contents import has_contents, is_secret
+from orchestra_agent.volumes.sources.empty_dir import MEMORY
+from orchestra_agent.volumes.sources.host_path import check_shared, check_visible
 
 _OPTIONS = ("nodev", "noexec", "nosuid")
 

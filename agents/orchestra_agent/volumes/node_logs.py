@@ -15,7 +15,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.pb import core
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.volumes")
 

@@ -11,10 +11,14 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import content_references
 from orchestra.pb import core
-from orchestra_agent.life.configs import Configs, NotKnownYet
-from orchestra_agent.life.environment import NodeFacts
-from orchestra_agent.volumes.atomic_writer import remove_replaced, write_files
-from orchestra_agent.volumes.contents import (
+from orchestra_agent.pod_model.spec.configs import Configs, NotKnownYet
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import VolumeFailure, in_words
+from orchestra_agent.volumes.mounts import is_persistent, volume_root
+from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
+from orchestra_agent.volumes.sources.contents import (
     File,
     Sources,
     Tokens,
@@ -23,18 +27,14 @@ from orchestra_agent.volumes.contents import (
     is_secret,
     no_tokens,
 )
-from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.empty_dir import (
+from orchestra_agent.volumes.sources.empty_dir import (
     MEMORY,
     fs_group,
     is_like_kubelet,
     memory_limit,
     provide_empty_dir,
 )
-from orchestra_agent.volumes.failures import VolumeFailure, in_words
-from orchestra_agent.volumes.host_path import provide_host_path
-from orchestra_agent.volumes.mounts import is_persistent, volume_root
-from orchestra_agent.volumes.persistent import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.sources.host_path import provide_host_path
 
 log = get_logger("agent.volumes")
 

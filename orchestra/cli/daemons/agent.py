@@ -44,8 +44,8 @@ def process(session: Session) -> int:
         raise UsageError(f"agent takes no arguments, got {session.words[0]!r}")
     sources = FlagSources("agent", FLAGS, session.options, session.given)
     if session.options.reset:
-        from orchestra_agent.reset import reset
-        from orchestra_agent.rootless import user_namespace
+        from orchestra_agent.daemon.reset import reset
+        from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
         logging.configure(options.v + 1)
@@ -63,7 +63,7 @@ def process(session: Session) -> int:
 
     tag_as_relay(True)
     if os.geteuid():
-        from orchestra_agent.rootless.joining import join
+        from orchestra_agent.network.rootless.setup import join
 
         join(config.live.value)
 
@@ -86,12 +86,14 @@ def _data_dir(options: Any) -> Path:
 def _node_log_dir(options: Any) -> Path | None:
     """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
-    from orchestra_agent.rootless import ids
+    from orchestra_agent.node import user_ids
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
     return (
-        Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not ids.machine_user() else None
+        Path("/var/log")
+        if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.machine_user()
+        else None
     )
 
 
@@ -166,7 +168,7 @@ def _join_string(options: Any, given: set[str]) -> JoinString | None:
 
 def _masters(options: Any, given: set[str], join: JoinString | None) -> Sequence[str]:
     """Those of --master, of the join string, or of the agent's last run."""
-    from orchestra_agent.identity.files import IdentityFiles
+    from orchestra_agent.masters.identity.files import IdentityFiles
 
     named: list[str] = options.master
     if "master" in given:

@@ -376,7 +376,7 @@ class LocalCluster:
 
     async def _clear_leftovers(self) -> None:
         """Stops pods of agents that were killed and not restarted."""
-        from orchestra_agent.leftovers import stop_leftovers
+        from orchestra_agent.daemon.cleanup import stop_leftovers
 
         for agent in self.agents.values():
             stopped = await stop_leftovers(self.data_dir / agent.name)

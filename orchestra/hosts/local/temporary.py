@@ -33,7 +33,7 @@ def _remove(data_dir: Path, keeps_volumes: bool) -> None:
 
 
 if __name__ == "__main__":
-    from orchestra_agent.rootless import user_namespace
+    from orchestra_agent.network.rootless import user_namespace
 
     user_namespace.enter_for(Path(sys.argv[1]))
     _remove(Path(sys.argv[1]), len(sys.argv) > 2)

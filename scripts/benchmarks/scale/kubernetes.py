@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
-from orchestra_agent.simulated import CAPACITY
+from orchestra_agent.simulation.agents import CAPACITY
 from scripts.benchmarks import rest_servers
 from scripts.benchmarks.scale.api import connect
 from scripts.benchmarks.scale.clusters import Cluster

@@ -6,9 +6,9 @@ from orchestra.base.errors import Unauthorized
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.pb import admissionregistration, core
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra_agent.identity.node_tokens import NodeTokens
-from orchestra_agent.identity.tokens import PodTokens
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
+from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 from tests.integration.access.test_node_identity import dial, identity_at
 from tests.integration.access.test_stolen_machines import session
 from tests.unit.store import samples

@@ -8,11 +8,11 @@ from orchestra.client import Credentials
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
-from orchestra_agent.identity.node import NodeIdentity
-from orchestra_agent.identity.node_tokens import NodeTokens
-from orchestra_agent.identity.tokens import PodTokens
+from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
+from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
 from tests.variants import exhaustive_except

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.pods.http_get import HttpFailure, Url, get
+from orchestra_agent.pods.probing.http_get import HttpFailure, Url, get
 
 Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
 
@@ -179,7 +179,7 @@ async def test_any_certificate_is_accepted(own_certificate: ssl.SSLContext) -> N
 
 
 def test_an_agent_without_http_probes_or_health_checks_does_not_load_h11() -> None:
-    modules = "orchestra_agent.main, orchestra_agent.pods.http_get, orchestra_agent.load_balancer.health"
+    modules = "orchestra_agent.main, orchestra_agent.pods.probing.http_get, orchestra_agent.network.load_balancer.service_health"
     script = f"import sys, {modules}; print('h11' in sys.modules)"
     assert (
         subprocess.run([sys.executable, "-c", script], check=True, capture_output=True).stdout == b"False\n"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.node_shutdown import is_shutting_down
+from orchestra_agent.pods.managers.node_shutdown import is_shutting_down
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from pathlib import Path
 from signal import SIGKILL, pidfd_send_signal
 from typing import Self
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner import cgroupfs
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require

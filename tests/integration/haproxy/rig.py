@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.edge.haproxy.proxy import HAProxy
-from orchestra_agent.edge.haproxy.wanted import Address, Listener, Wanted, host_key
+from orchestra_agent.network.ingress.haproxy.desired import Address, Listener, Wanted, host_key
+from orchestra_agent.network.ingress.haproxy.proxy import HAProxy
 from tests.waiting import until
 
 PLAIN = routes.Front(name="nodes/80", port=80)

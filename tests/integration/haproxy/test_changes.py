@@ -8,9 +8,9 @@ import stat
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.edge.haproxy.files import OLD_WORKERS_MAX
-from orchestra_agent.edge.haproxy.proxy import ProxyError
-from orchestra_agent.edge.haproxy.wanted import Listener
+from orchestra_agent.network.ingress.haproxy.desired import Listener
+from orchestra_agent.network.ingress.haproxy.files import OLD_WORKERS_MAX
+from orchestra_agent.network.ingress.haproxy.proxy import ProxyError
 from tests.integration.haproxy.rig import (
     EXACT,
     PATTERN,

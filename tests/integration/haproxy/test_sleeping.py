@@ -11,13 +11,13 @@ import pytest
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.edge.endpoints import Standpoint, endpoints, waking
-from orchestra_agent.edge.haproxy.wanted import Address, Wanted, host_key, service_ports
-from orchestra_agent.edge.sleeping import SleepingRoutes
-from orchestra_agent.link.outbox import Outbox
-from orchestra_agent.services.catalog import ServiceCatalog
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL
-from orchestra_agent.sleepers.sleepers import Sleepers
+from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.network.ingress.endpoints import Standpoint, endpoints, waking
+from orchestra_agent.network.ingress.haproxy.desired import Address, Wanted, host_key, service_ports
+from orchestra_agent.network.ingress.sleeping import SleepingRoutes
+from orchestra_agent.network.scale_to_zero.waker import Sleepers
+from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration.haproxy.rig import PLAIN, UPGRADE, Rig, backend, host, pem, rule
 from tests.waiting import until
 

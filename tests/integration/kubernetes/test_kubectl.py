@@ -19,7 +19,7 @@ from typing import NamedTuple
 import pytest
 import pytest_asyncio
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner import syscalls
 from tests.images import busybox, layer, registry
 from tests.integration.clusters import cluster_of

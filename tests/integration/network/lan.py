@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.netns_cluster import NetnsCluster, until
 from tests.integration.network import as_nobody

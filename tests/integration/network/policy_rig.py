@@ -12,18 +12,19 @@ import subprocess
 from ipaddress import ip_address, ip_network
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.rtnetlink import Rtnetlink
-from orchestra_agent.network import devices, nftables
-from orchestra_agent.network.device_repair import Snapshot
-from orchestra_agent.network.frontends import Frontend, Rank, Target, dns_frontends
-from orchestra_agent.network.layout import Family, Layout, Names
-from orchestra_agent.network.peers import PeerRoutes
-from orchestra_agent.network.ruleset import Ruleset
-from orchestra_agent.policies import flows, installer
-from orchestra_agent.policies.catalog import Catalog
-from orchestra_agent.policies.roster import Roster
-from orchestra_agent.services.routes import Address
+from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
+from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.netfilter.ruleset import Ruleset
+from orchestra_agent.network.policies import flows, installer
+from orchestra_agent.network.policies.catalog import Catalog
+from orchestra_agent.network.policies.selected_pods import Roster
+from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.peers import PeerRoutes
+from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.frontends import Frontend, Rank, Target, dns_frontends
 
 HOSTS = (2, 3, 4)
 OUTSIDE = ("192.0.2.9", "fd99::9")

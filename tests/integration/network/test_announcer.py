@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator
 import pytest
 
 from orchestra.pb import core, discovery
-from orchestra_agent.kernel import netns
-from orchestra_agent.load_balancer import packets
-from orchestra_agent.load_balancer.announcer import Announcer
-from orchestra_agent.services.catalog import ServiceCatalog
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.load_balancer import advertisements
+from orchestra_agent.network.load_balancer.announcer import Announcer
+from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.needs import needs_pod_network
 from tests.waiting import until
 
@@ -133,10 +133,10 @@ async def test_one_agent_of_a_machine_holds_while_the_loop_stands_still_and_says
         lambda found: found == 2,
     )
     with netns.entered(host.client):
-        wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(packets.ADVERTISEMENT))
+        wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(advertisements.ADVERTISEMENT))
     with wire:
         wire.settimeout(30)
-        heard = (packets.decode_advertisement(frame) for frame in iter(lambda: wire.recv(1500), b""))
+        heard = (advertisements.decode_advertisement(frame) for frame in iter(lambda: wire.recv(1500), b""))
         (holder,) = {next(heard).sender for _ in range(6)}
         await host.stop("n1")
         last = next(each for each in heard if each.sender != holder or not any(each.blocks.values()))

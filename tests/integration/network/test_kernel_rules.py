@@ -14,20 +14,22 @@ from ipaddress import ip_address
 import pytest
 
 from orchestra.pb import core
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
-from orchestra_agent.kernel.rtnetlink import Rtnetlink
-from orchestra_agent.network import devices, firewall, iptables, nftables
-from orchestra_agent.network.covered_ports import CoveredPorts
-from orchestra_agent.network.device_repair import Snapshot
-from orchestra_agent.network.frontends import Frontend, Rank, Target, dns_frontends
-from orchestra_agent.network.kernel_services import DNS_SERVER, KernelServices, has_tables
-from orchestra_agent.network.last_answers import wait_for_answers
-from orchestra_agent.network.peers import PeerRoutes
-from orchestra_agent.network.pod_links import PodLinks
-from orchestra_agent.network.ruleset import Ruleset
-from orchestra_agent.services.catalog import ServiceCatalog
-from orchestra_agent.services.routes import Address
+from orchestra_agent.network import devices
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.netlink import SOCK_DIAG, Netlink
+from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
+from orchestra_agent.network.netfilter import iptables, nftables
+from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices, has_tables
+from orchestra_agent.network.netfilter.ruleset import Ruleset
+from orchestra_agent.network.netfilter.shadowed_ports import CoveredPorts
+from orchestra_agent.network.pod_network.connection_drain import wait_for_answers
+from orchestra_agent.network.pod_network.links import PodLinks
+from orchestra_agent.network.routing import firewall
+from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.peers import PeerRoutes
+from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.frontends import Frontend, Rank, Target, dns_frontends
 from tests.conformance.networking import becomes
 from tests.needs import needs, needs_pod_network
 from tests.unit.agents.network.samples import LAYOUT, random_targets

@@ -8,7 +8,7 @@ import socket
 import sys
 import threading
 
-from orchestra_agent.network import nftables
+from orchestra_agent.network.netfilter import nftables
 from tests.conformance.netexec import dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
 from tests.conformance.place import container

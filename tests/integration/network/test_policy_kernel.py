@@ -9,11 +9,11 @@ from collections import Counter
 import pytest
 
 from orchestra.objects.traffic.verdicts import World
-from orchestra_agent.kernel import netns
-from orchestra_agent.network.conntrack import Flow
-from orchestra_agent.policies import flows, table
-from orchestra_agent.policies.drops import Drop
-from orchestra_agent.services.routes import Address
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.netfilter.conntrack import Flow
+from orchestra_agent.network.policies import flows, table
+from orchestra_agent.network.policies.drops import Drop
+from orchestra_agent.network.services.endpoints import Address
 from tests.integration.network.policy_rig import (
     HOSTS,
     NUMBERS,

@@ -19,10 +19,10 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
-from orchestra_agent.edge.manifest import USER
-from orchestra_agent.leftovers import stop_leftovers
-from orchestra_agent.reset import reset
-from orchestra_agent.services.sockets import bind_error
+from orchestra_agent.daemon.cleanup import stop_leftovers
+from orchestra_agent.daemon.reset import reset
+from orchestra_agent.network.ingress.manifest import USER
+from orchestra_agent.network.kernel.sockets import bind_error
 from scripts.load import Caller, Load, ask
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.netns_cluster import ORCHESTRA

@@ -14,18 +14,19 @@ import pytest
 
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.rtnetlink import Rtnetlink
-from orchestra_agent.link.outbox import Outbox
-from orchestra_agent.network import devices, nftables
-from orchestra_agent.network.device_repair import Snapshot
-from orchestra_agent.network.kernel_services import KernelServices
-from orchestra_agent.network.peers import PeerRoutes
-from orchestra_agent.services.catalog import ServiceCatalog
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL
-from orchestra_agent.sleep_switch import SleepSwitch
-from orchestra_agent.sleepers.packet_queue import PacketQueue
-from orchestra_agent.sleepers.waiting_room import SERVICE_PACKETS_MAX
+from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.network import devices
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
+from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.netfilter.kernel_services import KernelServices
+from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.peers import PeerRoutes
+from orchestra_agent.network.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
+from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
+from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue
+from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration import netns_cluster
 from tests.integration.clusters import PATIENT
 from tests.integration.network.lan import Lan, pod, service

@@ -12,7 +12,7 @@ from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
-from orchestra_agent.kernel.socket_filter import RETURN, attach_filter
+from orchestra_agent.network.kernel.socket_filter import RETURN, attach_filter
 from tests.integration.api_master import serving
 from tests.waiting import until
 

@@ -4,9 +4,9 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from orchestra.objects.pods.fencing import at_most_one
-from orchestra_agent.life import events
-from orchestra_agent.link.registration import Registration
-from orchestra_agent.link.session import MasterSession
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.masters.session.registration import Registration
+from orchestra_agent.pod_model.lifecycle import events
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.node import Node

@@ -11,14 +11,14 @@ from orchestra.objects.pods.network import NETWORK_LABEL, PODS
 from orchestra.objects.pods.readiness import is_doubted, is_ready
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life import events, instructions
-from orchestra_agent.life.machine import PodMachine
-from orchestra_agent.life.plans import NS, BackoffPlan, plan_of
-from orchestra_agent.life.states import Termination
-from orchestra_agent.link.session import MasterSession
-from orchestra_agent.loads.reporter import LoadReporter
-from orchestra_agent.loads.simulated import Load, Running, SimulatedSampler, idle
-from orchestra_agent.shared_orders import SharedOrders
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.masters.session.shared_updates import SharedOrders
+from orchestra_agent.pod_model.lifecycle import events, instructions
+from orchestra_agent.pod_model.lifecycle.machine import PodMachine
+from orchestra_agent.pod_model.lifecycle.plans import NS, BackoffPlan, plan_of
+from orchestra_agent.pod_model.lifecycle.states import Termination
+from orchestra_agent.server.autoscaling.reporter import LoadReporter
+from orchestra_agent.server.autoscaling.simulated import Load, Running, SimulatedSampler, idle
 from tests.simulation.cluster.leases import Lease
 from tests.simulation.cluster.masters import RATE_ERROR, MachineClock
 from tests.simulation.cluster.pods import ModelPod

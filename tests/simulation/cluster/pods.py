@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life import events, instructions
-from orchestra_agent.life.environment import HostPort
-from orchestra_agent.life.machine import PodMachine
-from orchestra_agent.life.plans import NS, Probe
-from orchestra_agent.life.status import StatusFacts, status_of
+from orchestra_agent.pod_model.lifecycle import events, instructions
+from orchestra_agent.pod_model.lifecycle.machine import PodMachine
+from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
+from orchestra_agent.pod_model.lifecycle.status import StatusFacts, status_of
+from orchestra_agent.pod_model.spec.environment import HostPort
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.node import Node

@@ -11,8 +11,8 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, Kind
 from orchestra.objects.kinds import PERSISTENT_VOLUME as PV
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM as PVC
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.keeper import VolumeKeeper
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
 from tests.conformance import claims
 from tests.conformance.place import message
 from tests.simulation.cluster import builders

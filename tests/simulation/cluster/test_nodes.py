@@ -5,7 +5,7 @@ import pytest
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core
-from orchestra_agent.life.states import ContainerState
+from orchestra_agent.pod_model.lifecycle.states import ContainerState
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults
 from tests.simulation.cluster.node import Node

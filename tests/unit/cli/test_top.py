@@ -2,8 +2,8 @@
 
 from orchestra.cli.verbs.top import node_rows, pod_rows
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.node.rates import Reading, rates
 from orchestra_agent.runtime.contract import Usage
+from orchestra_agent.server.monitoring.rates import Reading, rates
 
 MIB = 1 << 20
 

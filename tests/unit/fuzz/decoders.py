@@ -49,9 +49,9 @@ from orchestra.store.replication.backup import backup_parts, check_backup
 from orchestra.store.replication.bootstrap import single_member
 from orchestra.store.replication.datadir import identity_of
 from orchestra.store.replication.journal import Journal
-from orchestra_agent.load_balancer import packets
-from orchestra_agent.load_balancer.election import Advertisement, Election
-from orchestra_agent.services.fallback.addresses import LoopbackAddresses, decode_assignments
+from orchestra_agent.network.fallback.addresses import LoopbackAddresses, decode_assignments
+from orchestra_agent.network.load_balancer import advertisements
+from orchestra_agent.network.load_balancer.election import Advertisement, Election
 from tests.signing_requests import signing_request
 from tests.unit.fuzz import dns_messages, go_templates, image_formats, rest_requests
 from tests.unit.store import samples
@@ -194,12 +194,12 @@ def loopback_files(data: bytes) -> None:
 
 
 def link_frames(data: bytes) -> None:
-    if advertisement := packets.decode_advertisement(data):
+    if advertisement := advertisements.decode_advertisement(data):
         Election(1).hear(advertisement)
         assert all(len(prefix) in (3, 15) for prefix in advertisement.blocks)
-    for ether_type, size in ((packets.ARP, 28), (packets.IPV6, 72)):
-        if question := packets.decode_question(ether_type, data, bytes(6)):
-            assert len(packets.answer(question, bytes(6)).payload) == size
+    for ether_type, size in ((advertisements.ARP, 28), (advertisements.IPV6, 72)):
+        if question := advertisements.decode_question(ether_type, data, bytes(6)):
+            assert len(advertisements.answer(question, bytes(6)).payload) == size
 
 
 def wal_files(data):
@@ -303,8 +303,8 @@ TARGETS = {
         (
             link_frames,
             [
-                *packets.encode_advertisement(Advertisement(2, 0, {bytes(3): 5, bytes(15): 1})),
-                packets.announcement(bytes(4), bytes(6)).payload,
+                *advertisements.encode_advertisement(Advertisement(2, 0, {bytes(3): 5, bytes(15): 1})),
+                advertisements.announcement(bytes(4), bytes(6)).payload,
                 bytes.fromhex("6000000000183aff") + bytes(32) + bytes.fromhex("870078ad") + bytes(20),
             ],
         ),

@@ -5,11 +5,11 @@ from ipaddress import ip_address
 
 import dns.message
 
-from orchestra_agent.dns import messages
-from orchestra_agent.dns.cache import Cache
-from orchestra_agent.dns.exchange import reply_to
-from orchestra_agent.dns.zone import Zone
-from tests.unit.agents.dns.samples import NETWORK, OWN, WEB, reply_with, shop
+from orchestra_agent.network.dns import messages
+from orchestra_agent.network.dns.cache import Cache
+from orchestra_agent.network.dns.exchange import reply_to
+from orchestra_agent.network.dns.zone import Zone
+from tests.unit.agents.network.dns.samples import NETWORK, OWN, WEB, reply_with, shop
 
 ZONE = Zone(shop(), NETWORK, OWN)
 ASKED = dns.message.make_query("a.example", "A", id=1, use_edns=0)

@@ -8,7 +8,7 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.validation.pod.downward_api import FIELDS
-from orchestra_agent.life.environment import NodeFacts, field_value
+from orchestra_agent.pod_model.spec.environment import NodeFacts, field_value
 
 PC = "spec.containers[0]"
 FRACTION = 'fractional byte value "400m" is invalid, must be an integer'

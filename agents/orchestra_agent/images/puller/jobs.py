@@ -36,8 +36,8 @@ from orchestra_agent.images.puller.limits import MOUNTED_LAYERS_MAX
 from orchestra_agent.images.puller.plans import Plan, check_manifest, plan_of
 from orchestra_agent.images.puller.sources import Source, masters_source, registry_sources
 from orchestra_agent.images.puller_process import LINE_BYTES_MAX, Message
-from orchestra_agent.node.own_programs import own_target
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.node.program_platform import own_target
+from orchestra_agent.node.tree_removal import remove_tree
 
 # The folder of a record that stands for the lowest layers of an image that has too many to mount.
 _LOWEST: Final = "lowest"

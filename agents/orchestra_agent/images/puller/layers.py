@@ -26,7 +26,7 @@ from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer, hex_of
 from orchestra_agent.images.puller.sources import Source
 from orchestra_agent.images.puller.unpacking import unpack
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.images")
 LAYERS_AT_ONCE: Final = 8

@@ -23,9 +23,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import Room
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
+from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner import mountinfo
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
-from orchestra_agent.volumes.removal import mounts_below, remove_tree
 
 _FOLDER: Final = re.compile(rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*")
 _LOCK_S: Final = 10.0

@@ -15,10 +15,10 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import Room
 from orchestra.pb.trees_v1_pb2 import Block, Entry, Frame
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.tree import handle_of, opened
-from orchestra_agent.volumes.removal import remove_tree
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE

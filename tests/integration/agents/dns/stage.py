@@ -14,10 +14,10 @@ import dns.rcode
 import dns.rrset
 import uvloop
 
-from orchestra_agent.dns.server import DnsServer
-from orchestra_agent.dns.settings import Settings
-from orchestra_agent.dns.tcp import framed, read_framed
-from tests.unit.agents.dns.samples import NETWORK, OWN, reply_with, shop
+from orchestra_agent.network.dns.server import DnsServer
+from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.tcp import framed, read_framed
+from tests.unit.agents.network.dns.samples import NETWORK, OWN, reply_with, shop
 
 FIRST, SECOND = "127.0.9.2", "127.0.9.3"
 # No timer fires unless a test shortens it.

@@ -6,10 +6,10 @@ import dns.flags
 import dns.message
 import pytest
 
-from orchestra_agent.dns.cache import SIZE_MAX, Cache
-from orchestra_agent.dns.messages import Question, decode
+from orchestra_agent.network.dns.cache import SIZE_MAX, Cache
+from orchestra_agent.network.dns.messages import Question, decode
 from tests.integration.agents.dns.stage import FIRST, SECOND, bound, query_for, short, staged
-from tests.unit.agents.dns.samples import OWN, WEB, reply_with
+from tests.unit.agents.network.dns.samples import OWN, WEB, reply_with
 from tests.waiting import until
 
 NAME = "a.example"

@@ -9,10 +9,10 @@ import sys
 import dns.flags
 import pytest
 
-from orchestra_agent.dns.responder import KEPT_BYTES
-from orchestra_agent.dns.tcp import framed
+from orchestra_agent.network.dns.responder import KEPT_BYTES
+from orchestra_agent.network.dns.tcp import framed
 from tests.integration.agents.dns.stage import SECOND, bound, query_for, short, staged
-from tests.unit.agents.dns.samples import WEB, endpoint, slice_of
+from tests.unit.agents.network.dns.samples import WEB, endpoint, slice_of
 
 BIG = "down.shop.svc.k.test"
 QUERY = query_for(WEB)
@@ -187,5 +187,5 @@ async def test_serving_again_on_other_sockets(stage):
 
 
 def test_the_library_is_not_loaded_before_a_query():
-    script = "import sys, orchestra_agent.dns.server; sys.exit('dnslib' in sys.modules)"
+    script = "import sys, orchestra_agent.network.dns.server; sys.exit('dnslib' in sys.modules)"
     subprocess.run([sys.executable, "-c", script], check=True)

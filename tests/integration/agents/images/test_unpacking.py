@@ -133,7 +133,7 @@ _AS_USER = """
 import os, pathlib, sys
 from tests.unit.agents.images.archives import *
 from orchestra_agent.images.puller.stacks import flatten
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.node.tree_removal import remove_tree
 if os.geteuid() == 0:
     os.setuid(65534)
 here = pathlib.Path(sys.argv[1])

@@ -7,7 +7,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from orchestra_agent.link.death_notice import encode_call
+from orchestra_agent.masters.session.death_notice import encode_call
 from orchestra_agent.runtime.spawner.death_notice import DeathNotice
 from tests.waiting import DEADLINE_SECONDS
 

@@ -5,8 +5,8 @@ import threading
 from pathlib import Path
 
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra_agent.node.local_store import LocalStore
-from tests.unit.agents.node.test_local_store import pod
+from orchestra_agent.daemon.local_store import LocalStore
+from tests.unit.agents.daemon.test_local_store import pod
 from tests.waiting import DEADLINE_SECONDS
 
 

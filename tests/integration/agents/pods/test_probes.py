@@ -6,12 +6,12 @@ from functools import partial
 from typing import Any
 
 from orchestra.pb import core
-from orchestra_agent.life.events import ProbeResult
-from orchestra_agent.life.plans import NS, Probe
-from orchestra_agent.pods.handlers import HandlerRunner
-from orchestra_agent.pods.probes import Prober
+from orchestra_agent.pod_model.lifecycle.events import ProbeResult
+from orchestra_agent.pod_model.lifecycle.plans import NS, Probe
+from orchestra_agent.pods.probing.handlers import HandlerRunner
+from orchestra_agent.pods.probing.probes import Prober
 from orchestra_agent.runtime.contract import CommandResult
-from orchestra_agent.volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 SECONDS = 60
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.life.security import DEFAULT_CAPABILITIES
-from orchestra_agent.pods.node_programs import shown_paths
+from orchestra_agent.pod_model.spec.security import DEFAULT_CAPABILITIES
+from orchestra_agent.pods.containers.node_programs import shown_paths
 from orchestra_agent.runtime.contract import Limits, Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.machine import SLEEP, Machine

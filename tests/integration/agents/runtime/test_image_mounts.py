@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from orchestra_agent.life.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
+from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import Limits, Root, Security, VolumeMount
 from orchestra_agent.runtime.spawner import cgroupfs
 from tests.images import Link, busybox, layer

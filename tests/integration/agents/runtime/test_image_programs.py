@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra_agent.life.security import IMAGE_CAPABILITIES, capability_mask
+from orchestra_agent.pod_model.spec.security import IMAGE_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import CommandStreams, Root, Security
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime

@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.units import NS_PER_MS
-from orchestra_agent.loads.sampler import NodeSampler
+from orchestra_agent.server.autoscaling.sampler import NodeSampler
 from tests.integration.agents.runtime.nodes import node_without
 from tests.integration.machine import open_files
 from tests.needs import needs_root

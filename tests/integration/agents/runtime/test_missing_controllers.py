@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.life.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
+from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import Limits, Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.spawner import cgroupfs, device_rules
 from tests.images import busybox

@@ -4,8 +4,8 @@ import os
 from contextlib import ExitStack
 from pathlib import Path
 
+from orchestra_agent.node.tree_removal import mounts_below
 from orchestra_agent.runtime.spawner import cgroupfs, syscalls
-from orchestra_agent.volumes.removal import mounts_below
 from tests.needs import needs_root
 
 pytestmark = needs_root

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.life.security import ALL_CAPABILITIES, IMAGE_CAPABILITIES, capability_mask
-from orchestra_agent.pods.node_programs import shown_paths
+from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, IMAGE_CAPABILITIES, capability_mask
+from orchestra_agent.pods.containers.node_programs import shown_paths
 from orchestra_agent.runtime.contract import Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.id_ranges import FIRST, SIZE

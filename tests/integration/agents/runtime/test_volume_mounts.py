@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.contract import Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import syscalls
-from orchestra_agent.volumes.atomic_writer import remove_replaced, write_files
-from orchestra_agent.volumes.contents import File
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.host_path import check_shared
-from orchestra_agent.volumes.removal import remove_tree
+from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
+from orchestra_agent.volumes.sources.contents import File
+from orchestra_agent.volumes.sources.host_path import check_shared
 from tests.images import Link, busybox, layer
 from tests.integration.machine import SLEEP, Machine
 from tests.needs import needs_root

@@ -10,13 +10,13 @@ from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.services.datagrams import FLOWS_MAX
-from orchestra_agent.services.fallback.addresses import PORTS_MAX
-from orchestra_agent.services.fallback.block import make_way
-from orchestra_agent.services.fallback.services import LoopbackServices
-from orchestra_agent.services.proxy import NodePortProxy
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL, Place
-from orchestra_agent.services.sockets import datagram_socket
+from orchestra_agent.network.fallback.addresses import PORTS_MAX
+from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.fallback.services import LoopbackServices
+from orchestra_agent.network.kernel.sockets import datagram_socket
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Place
+from orchestra_agent.network.userspace_proxy.datagrams import FLOWS_MAX
+from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from tests.waiting import until
 
 HOST = "127.0.0.5"

@@ -8,8 +8,18 @@ import pytest
 
 from orchestra.hosts.local.addresses import is_free
 from orchestra.pb import core
-from orchestra_agent.pods.ports import mark_claims_ending, reclaim_ports, release_ports, reserve_ports
-from orchestra_agent.services.host_ports import NoFreePort, PortReservations, PortTaken, ephemeral_range
+from orchestra_agent.network.pod_network.host_ports import (
+    NoFreePort,
+    PortReservations,
+    PortTaken,
+    ephemeral_range,
+)
+from orchestra_agent.pods.sandboxes.ports import (
+    mark_claims_ending,
+    reclaim_ports,
+    release_ports,
+    reserve_ports,
+)
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import socket
 import subprocess
 import sys
 
-from orchestra_agent.services.netstat import ListeningSocket, listening_sockets, parse, program_on_port
+from orchestra_agent.network.kernel.netstat import ListeningSocket, listening_sockets, parse, program_on_port
 
 # Lines of /proc/net/tcp on a little-endian machine.
 TCP = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4242 1 0 100 0"

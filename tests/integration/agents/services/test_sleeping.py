@@ -12,13 +12,13 @@ from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
-from orchestra_agent.link.outbox import Outbox
-from orchestra_agent.services.fallback.block import make_way
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL, Place
-from orchestra_agent.services.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
-from orchestra_agent.services.sockets import datagram_socket
-from orchestra_agent.sleepers.gates import HELD_PER_SERVICE_MAX
-from orchestra_agent.sleepers.sleepers import Sleepers
+from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.kernel.sockets import datagram_socket
+from orchestra_agent.network.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
+from orchestra_agent.network.scale_to_zero.waker import Sleepers
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Place
+from orchestra_agent.network.userspace_proxy.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
 from tests.integration.agents.services.test_fallback import HOST, Node, ask, program
 from tests.waiting import until
 

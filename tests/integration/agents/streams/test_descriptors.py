@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from orchestra_agent.streams.descriptors import Descriptor
+from orchestra_agent.server.streams.descriptors import Descriptor
 
 
 def pipe() -> tuple[int, int]:

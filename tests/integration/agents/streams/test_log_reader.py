@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.streams.log_reader import LogQuery, read_log
-from tests.unit.agents.streams.test_log_reader import lines, record
+from orchestra_agent.pods.logs.reader import LogQuery, read_log
+from tests.unit.agents.pods.logs.test_reader import lines, record
 
 
 async def test_follow_reads_new_records_and_rotated_files_until_the_end(tmp_path: Path) -> None:

@@ -5,8 +5,8 @@ import os
 import threading
 from pathlib import Path
 
-from orchestra_agent.volumes.atomic_writer import write_files
-from tests.unit.agents.volumes.test_atomic_writer import both
+from orchestra_agent.volumes.sources.atomic_writer import write_files
+from tests.unit.agents.volumes.sources.test_atomic_writer import both
 
 
 def test_a_reader_never_sees_a_mixture(tmp_path: Path) -> None:

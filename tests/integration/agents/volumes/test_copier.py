@@ -18,6 +18,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.trees_v1_pb2 import Block, Entry
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner import cgroupfs, process_tags, syscalls
 from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
 from orchestra_agent.volumes import freezer
@@ -26,7 +27,6 @@ from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.pause import paused
 from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
 from orchestra_agent.volumes.copier.verbs import carry_out
-from orchestra_agent.volumes.removal import remove_tree
 from tests.needs import needs_root
 
 FILE, LINK = stat.S_IFREG | 0o644, stat.S_IFLNK | 0o777

@@ -11,7 +11,7 @@ from functools import cache
 import pytest
 import pytest_asyncio
 
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from tests.images import busybox, registry
 from tests.integration.clusters import cluster_of
 from tests.integration.kubernetes.containers.pods import new_namespace

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra_agent.kernel import netns
+from orchestra_agent.network.kernel import netns
 from tests.images import Registry, layer, registry
 from tests.integration.clusters import cluster_of
 from tests.integration.kubernetes.kubectl import Kubectl

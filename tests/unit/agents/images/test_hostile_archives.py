@@ -15,8 +15,8 @@ from orchestra_agent.images.puller import limits
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.unpacking import unpack
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner import image_rootfs
-from orchestra_agent.volumes.removal import remove_tree
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, sparse, symlink, unpacked
 
 ESCAPES = {

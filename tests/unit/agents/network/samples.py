@@ -2,9 +2,9 @@
 
 from ipaddress import ip_address, ip_network
 
-from orchestra_agent.network.frontends import Frontend, Rank, Target
-from orchestra_agent.network.layout import Family, Layout, Names
-from orchestra_agent.services.routes import Address
+from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.frontends import Frontend, Rank, Target
 
 LAYOUT = Layout(
     Names(4711),

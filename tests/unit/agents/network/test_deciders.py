@@ -12,13 +12,17 @@ from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.objects.network.dns_service import dns_service
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.kernel.rtnetlink import Route
-from orchestra_agent.life.own_ports import own_ports, published_ports
-from orchestra_agent.load_balancer.candidates import announced_addresses
-from orchestra_agent.load_balancer.node_health import health_page
-from orchestra_agent.network import iptables
-from orchestra_agent.network.addresses import AddressPool, NoFreeAddress
-from orchestra_agent.network.frontends import (
+from orchestra_agent.network.addressing.ipam import AddressPool, NoFreeAddress
+from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.kernel.rtnetlink import Route
+from orchestra_agent.network.load_balancer.candidates import announced_addresses
+from orchestra_agent.network.load_balancer.health_ports import ServiceHealth
+from orchestra_agent.network.load_balancer.node_health import health_page
+from orchestra_agent.network.netfilter import iptables
+from orchestra_agent.network.netfilter.ruleset import Ruleset, in_places
+from orchestra_agent.network.prerequisites import overlap_with
+from orchestra_agent.network.services.endpoints import Address, routes_of
+from orchestra_agent.network.services.frontends import (
     Frontend,
     Rank,
     Target,
@@ -26,11 +30,7 @@ from orchestra_agent.network.frontends import (
     frontends_of,
     serves_node_ports,
 )
-from orchestra_agent.network.health_ports import ServiceHealth
-from orchestra_agent.network.obstacles import overlap_with
-from orchestra_agent.network.ruleset import Ruleset, in_places
-from orchestra_agent.network.topology import Topology
-from orchestra_agent.services.routes import Address, routes_of
+from orchestra_agent.pod_model.spec.container_ports import own_ports, published_ports
 from tests.unit.agents.network.samples import LAYOUT, random_targets
 
 WEB = Frontend(ip_address("10.96.0.9"), 6, 80)

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import core
-from orchestra_agent.node import facts, own_programs
+from orchestra_agent.node import facts, program_platform
 
 
 def test_reserved_resources_are_not_allocatable() -> None:
@@ -32,7 +32,7 @@ def test_reserved_resources_are_not_allocatable() -> None:
     ],
 )
 def test_architecture_of_programs(machine: str, bits: int, said: str) -> None:
-    assert str(own_programs.platform_of_programs(machine, bits)) == f"linux/{said}"
+    assert str(program_platform.platform_of_programs(machine, bits)) == f"linux/{said}"
 
 
 def test_swap_is_reported_only_by_a_machine_that_has_some() -> None:

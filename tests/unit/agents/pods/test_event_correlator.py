@@ -2,7 +2,7 @@
 
 from orchestra.base.clock import SystemClock
 from orchestra.pb import core
-from orchestra_agent.life.instructions import RecordEvent
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.pods.event_correlator import EventCorrelator
 
 

@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner.capture import LogFile
-from orchestra_agent.volumes.removal import remove_tree
 
 
 def test_lost_bytes_are_reported_once_the_disk_has_room(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from orchestra_agent.life.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
+from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.spawner.seccomp import default_filter
 
 ALLOWED, REFUSED, MISSING = 0x7FFF0000, 0x50001, 0x50026

@@ -7,10 +7,10 @@ import pytest
 
 from orchestra.pb import core
 from orchestra_agent.volumes.directory import PodDirectory, remove_others
-from orchestra_agent.volumes.empty_dir import provide_empty_dir
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files.subpath import read_subpath
 from orchestra_agent.volumes.mounts import covered_claims, mounts_of
-from orchestra_agent.volumes.subpath import read_subpath
+from orchestra_agent.volumes.sources.empty_dir import provide_empty_dir
 
 
 def pod(sub_path: str = "") -> core.Pod:

@@ -4,8 +4,8 @@ import pytest
 
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
-from orchestra_agent.volumes.atomic_writer import write_files
-from orchestra_agent.volumes.contents import File
+from orchestra_agent.volumes.sources.atomic_writer import write_files
+from orchestra_agent.volumes.sources.contents import File
 from tests.unit.store import samples
 
 

@@ -8,11 +8,11 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.life.configs import Configs
-from orchestra_agent.life.environment import NodeFacts
+from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.empty_dir import memory_limit
 from orchestra_agent.volumes.pod_volumes import PodVolumes
+from orchestra_agent.volumes.sources.empty_dir import memory_limit
 from tests.waiting import until
 
 NODE = NodeFacts("n1", "127.77.0.10", 4000, 8 << 30, {})

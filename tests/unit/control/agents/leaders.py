@@ -16,8 +16,8 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra_agent.network.topology import Topology
-from orchestra_agent.shared_orders import SharedOrders
+from orchestra_agent.masters.session.shared_updates import SharedOrders
+from orchestra_agent.network.addressing.topology import Topology
 
 
 class Agent:

@@ -1,0 +1,38 @@
+"""Cleans up after an agent that was killed: its spawner, its containers and its network.
+
+`orchestra up` and `orchestra agent --reset` call it. It does not import the agent itself.
+"""
+
+import asyncio
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
+from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
+
+
+async def stop_leftovers(data_dir: Path) -> int:
+    """Ends the spawner, containers and network that a killed agent left.
+
+    Returns how many processes it killed. Raises: OrchestraError.
+    """
+    thaw_abandoned(data_dir / LOCK_FILE)
+    connection = await LocalRuntime.connect(data_dir)
+    if connection is not None:
+        await connection.close(stop=True)
+    killed = await asyncio.to_thread(clear_leftovers, data_dir)
+    await asyncio.to_thread(remove_network, data_dir)
+    return killed
+
+
+def remove_network(data_dir: Path) -> None:
+    """Removes a node's devices, routes and nftables rules. Blocks. Raises: OrchestraError."""
+    files = SpawnerFiles(data_dir)
+    try:
+        if files.tag.exists() or files.tag_copy.exists():
+            devices.remove(Names(files.node_tag()))
+    except OSError as error:
+        raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

@@ -1,0 +1,282 @@
+"""The node's local copy of its pods, their ConfigMaps and Secrets, Services, and its network.
+
+A node that boots without a master starts from it. Files are written atomically and only when something
+lasting has changed, to spare SD cards. The folder has mode 0700, because Secrets are in it.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import in_thread
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
+from orchestra_agent.daemon import secret_encryption
+from orchestra_agent.node.damaged_files import SUFFIX, move_aside
+
+log = get_logger("agent.store")
+
+_CONFIGS = "configs"
+_BOOT = "boot"
+_ADDRESS = "address"
+_ROUTES = "routes"
+_NETWORK = "network"
+_LOOPBACK = "loopback"
+_VOLUMES = "volumes"
+_PROXY = "proxy"
+_SEALED = (_CONFIGS, _PROXY)
+_POLICIES = "policies"
+_POD = "pod-"
+_UNFINISHED = ".tmp"
+# Changes within this time are written together.
+_BATCH_WAIT_S = 0.2
+_RETRY_MS_MIN = 1_000
+_RETRY_MS_MAX = 60_000
+
+
+class StoredState(NamedTuple):
+    """What an earlier agent has stored.
+
+    pods: by uid, each with its last status.
+    configs, routes, network, loopback: the dumps of Configs, ServiceCatalog, Topology and LoopbackAddresses.
+    volumes, proxy: those of VolumeCatalog and of the Pieces of routes.
+    policies: that of the network policies, or None if it is damaged.
+    rebooted: the machine was restarted since. damaged: a message for each file that could not be read.
+    """
+
+    pods: dict[str, core.Pod]
+    configs: bytes
+    rebooted: bool
+    damaged: tuple[str, ...] = ()
+    address: str = ""
+    routes: bytes = b""
+    network: bytes = b""
+    loopback: bytes = b""
+    volumes: bytes = b""
+    proxy: bytes = b""
+    policies: bytes | None = b""
+
+
+def boot_id() -> str:
+    """Identifies the current boot of the machine. Source: proc(5), random/boot_id."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def without_transient_fields(pod: core.Pod, status: core.PodStatus) -> core.Pod:
+    """A pod without fields such as readiness, whose changes are not worth a write."""
+    found = core.Pod()
+    found.CopyFrom(pod)
+    found.metadata.resourceVersion = ""
+    del found.metadata.managedFields[:]
+    found.status.CopyFrom(status)
+    del found.status.conditions[:]
+    found.status.observedGeneration = 0
+    for container in (*found.status.initContainerStatuses, *found.status.containerStatuses):
+        container.ready = container.started = False
+    return found
+
+
+def _pod_of(name: str, content: bytes) -> core.Pod:
+    """Decodes a stored pod, and checks its uid against the file's name. Raises: DecodeError, ValueError."""
+    pod = core.Pod.FromString(content)
+    if not pod.metadata.uid or name != _POD + pod.metadata.uid:
+        raise ValueError("the pod in it has another uid")
+    return pod
+
+
+def _check(name: str, content: bytes) -> None:
+    """Validates a file that holds no pod. Raises: DecodeError, ValueError."""
+    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES, _PROXY, _POLICIES):
+        wire.Orders.FromString(content)
+    elif name == _BOOT and not (content and content.decode().isprintable()):
+        raise ValueError("it holds no boot id")
+    elif name == _LOOPBACK:
+        from orchestra_agent.network.fallback.addresses import decode_assignments
+
+        decode_assignments(content)
+    elif name == _ADDRESS:
+        ipaddress.ip_address(content.decode())
+
+
+class LocalStore:
+    """The files of the local copy. `save_*` and `delete_*` queue changes, `run` writes them."""
+
+    def __init__(self, folder: Path, disk: Disk | None = None) -> None:
+        self._folder = folder
+        self._disk = disk or SystemDisk()
+        self._written: dict[str, bytes] = {}
+        # Queued changes; None deletes the file.
+        self._changed: dict[str, bytes | Callable[[], bytes] | None] = {}
+        self._wake = asyncio.Event()
+        self._writing = asyncio.Lock()
+
+    def load(self, boot: str) -> StoredState:
+        """Reads all files, and moves damaged ones aside. boot: the current boot_id(). Blocks.
+
+        Raises: OSError, OrchestraError.
+        """
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        pods: dict[str, core.Pod] = {}
+        damaged: dict[str, str] = {}
+        for name in self._disk.names(self._folder):
+            if name.endswith(SUFFIX):
+                continue
+            try:
+                if name.endswith(_UNFINISHED):
+                    self._disk.remove(self._folder / name)
+                    continue
+                content = self._disk.read(self._folder / name)
+                if name == _CONFIGS:
+                    content = self._open_configs(content)
+                elif name == _PROXY:
+                    content = secret_encryption.opened(content, self._folder.parent)
+                if name.startswith(_POD):
+                    pods[name.removeprefix(_POD)] = _pod_of(name, content)
+                else:
+                    _check(name, content)
+            except (OSError, ValueError, DecodeError) as error:
+                why = (error.strerror if isinstance(error, OSError) else "") or str(error)
+                damaged[name] = move_aside(self._folder / name, why)
+            else:
+                self._written[name] = content
+        before = self._written.get(_BOOT, b"").decode()
+        if before != boot:
+            self._write({_BOOT: boot.encode()})
+        # A damaged file is a sign of a power cut.
+        rebooted = _BOOT in damaged or (bool(before) and before != boot)
+        address = self._written.get(_ADDRESS, b"").decode()
+        return StoredState(
+            pods,
+            self._written.get(_CONFIGS, b""),
+            rebooted,
+            tuple(damaged.values()),
+            address,
+            self._written.get(_ROUTES, b""),
+            self._written.get(_NETWORK, b""),
+            self._written.get(_LOOPBACK, b""),
+            self._written.get(_VOLUMES, b""),
+            self._written.get(_PROXY, b""),
+            None if _POLICIES in damaged else self._written.get(_POLICIES, b""),
+        )
+
+    def _open_configs(self, stored: bytes) -> bytes:
+        """Unseals the stored ConfigMaps and Secrets, and seals the file if it was still in plain text.
+
+        Raises: OSError, ValueError, DecodeError.
+        """
+        content = secret_encryption.opened(stored, self._folder.parent)
+        if content == stored:
+            # An agent of 0.3.0 has left Secrets in plain text. On a full disk they stay so until they change.
+            with contextlib.suppress(OSError):
+                if (sealed := secret_encryption.sealed(content, self._folder.parent)) != content:
+                    replace_file(self._disk, self._folder / _CONFIGS, sealed)
+        return content
+
+    def save_pod(self, pod: core.Pod, status: core.PodStatus) -> None:
+        """Stores a pod with its newest status."""
+        self._queue(
+            _POD + pod.metadata.uid,
+            without_transient_fields(pod, status).SerializeToString(deterministic=True),
+        )
+
+    def delete_pod(self, uid: str) -> None:
+        """Deletes a pod."""
+        self._queue(_POD + uid, None)
+
+    def delete_other_pods(self, uids: set[str]) -> None:
+        """Deletes all pods but these."""
+        for name in (*self._written, *self._changed):
+            if name.startswith(_POD) and name.removeprefix(_POD) not in uids:
+                self._queue(name, None)
+
+    def save_configs(self, dump: Callable[[], bytes]) -> None:
+        """Stores ConfigMaps and Secrets. `dump` is called when they are written."""
+        self._queue(_CONFIGS, dump)
+
+    def save_address(self, address: str) -> None:
+        """Stores the node's address."""
+        self._queue(_ADDRESS, address.encode())
+
+    def save_routes(self, dump: Callable[[], bytes]) -> None:
+        """Stores Services and endpoints. `dump` is called when they are written."""
+        self._queue(_ROUTES, dump)
+
+    def save_network(self, dump: Callable[[], bytes]) -> None:
+        """Stores the ranges of the cluster and its nodes. `dump` is called when they are written."""
+        self._queue(_NETWORK, dump)
+
+    def save_policies(self, dump: Callable[[], bytes]) -> None:
+        """Stores the network policies. `dump` is called when they are written."""
+        self._queue(_POLICIES, dump)
+
+    def save_loopback(self, dump: Callable[[], bytes]) -> None:
+        """Stores the loopback addresses of Services. `dump` is called when they are written."""
+        self._queue(_LOOPBACK, dump)
+
+    def save_volumes(self, dump: Callable[[], bytes]) -> None:
+        """Stores persistent volumes and claims. `dump` is called when they are written."""
+        self._queue(_VOLUMES, dump)
+
+    def save_proxy(self, dump: Callable[[], bytes] | None) -> None:
+        """Stores the pieces of routes, or with None deletes them. `dump` is called when they are written."""
+        self._queue(_PROXY, dump)
+
+    def _queue(self, name: str, content: "bytes | Callable[[], bytes] | None") -> None:
+        # During a write `_written` may be older than the file.
+        if not self._writing.locked() and content == self._written.get(name):
+            self._changed.pop(name, None)
+            return
+        self._changed[name] = content
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Writes queued changes. Endless."""
+        backoff = Backoff(_RETRY_MS_MIN, _RETRY_MS_MAX)
+        while True:
+            await self._wake.wait()
+            await asyncio.sleep(_BATCH_WAIT_S)
+            self._wake.clear()
+            try:
+                await self.flush()
+                backoff.reset()
+            except OSError as error:
+                wait_ms = backoff.next_ms()
+                log.warning("cannot write the node's pods to its disk", why=error, retry_ms=wait_ms)
+                await asyncio.sleep(wait_ms / 1000)
+                self._wake.set()
+
+    async def flush(self) -> None:
+        """Writes all queued changes. Raises: OSError; they stay queued then."""
+        # One write at a time, so that an older state never replaces a newer one.
+        async with self._writing:
+            changed, self._changed = self._changed, {}
+            contents = {name: made() if callable(made) else made for name, made in changed.items()}
+            try:
+                await in_thread(self._write, contents)
+            except OSError:
+                self._changed = {**changed, **self._changed}
+                raise
+
+    def _write(self, contents: "dict[str, bytes | None]") -> None:
+        for name, content in contents.items():
+            if content == self._written.get(name):
+                continue
+            if content is None:
+                self._disk.remove(self._folder / name)
+                del self._written[name]
+            else:
+                stored = (
+                    secret_encryption.sealed(content, self._folder.parent) if name in _SEALED else content
+                )
+                replace_file(self._disk, self._folder / name, stored, is_last=False)
+                self._written[name] = content
+        # So that new files stay, and deleted ones stay deleted, after a power cut.
+        self._disk.sync_directory(self._folder)

@@ -1,0 +1,186 @@
+"""Creates the parts of an agent, and connects them to each other. `agent.py` runs them."""
+
+import os
+from collections.abc import Callable
+from functools import partial
+
+from orchestra.aio.rpc.services import channel_of
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import Clock
+from orchestra.objects.pods.resources import amount_of
+from orchestra_agent.daemon.local_store import LocalStore, boot_id
+from orchestra_agent.daemon.node_status import NodeStatus
+from orchestra_agent.daemon.persistence import Persistence
+from orchestra_agent.daemon.reporter import NodeReporter
+from orchestra_agent.daemon.updates import OrderHandler
+from orchestra_agent.images.in_cluster import ClusterImages
+from orchestra_agent.masters.identity.node_identity import NodeIdentity
+from orchestra_agent.masters.session.handler import SessionHandler
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.network.fallback.loader import Fallback
+from orchestra_agent.network.ingress.loader import ProxySwitch
+from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
+from orchestra_agent.network.pod_network.host_ports import PortReservations
+from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
+from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+from orchestra_agent.node import facts, memory
+from orchestra_agent.node.address import LOOPBACK, NodeAddress
+from orchestra_agent.node.reboots import Rebooter
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.managers.address_change import AddressChangeHandler
+from orchestra_agent.pods.managers.allocatable import Allocatable
+from orchestra_agent.pods.managers.evictions import Evictions
+from orchestra_agent.pods.managers.lease import NodeLease
+from orchestra_agent.pods.managers.static_pods import StaticPods
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.server.monitoring.metering import PodMeter
+from orchestra_agent.server.streams.dispatcher import StreamServer
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
+from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
+from orchestra_agent.volumes.persistent_volumes.known_volumes import HeldVolumes
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
+from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
+
+
+class Parts:
+    """The parts of one agent. Those that need the runtime exist once `assemble` has been called."""
+
+    def __init__(
+        self, settings: AgentSettings, clock: Clock, handler: Callable[["Parts"], SessionHandler]
+    ) -> None:
+        """`handler` makes what takes the master's messages to these parts."""
+        self.settings = settings
+        self.clock = clock
+        self.reporter = NodeReporter(self)
+        self.instance = os.urandom(8).hex()
+        self.supervisor = Supervisor(f"agent/{settings.name}")
+        self.registry = PodRegistry(self.supervisor)
+        self.ports = PortReservations(settings.port_range)
+        self.proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
+        self.identity = identity = NodeIdentity(settings)
+        self.tokens = NodeTokens(identity)
+        self.session = MasterSession(
+            settings.masters,
+            handler(self),
+            known=identity.masters,
+            unauthorized=identity.refused,
+            dial=identity.dial,
+            doubted=lambda stub: channel_of(stub).doubted(),
+            has_streams=lambda: self.streams.is_busy,
+        )
+        self.sleep = SleepSwitch(self.proxy.catalog, self.session.outbox)
+        self.proxy.wake_by(lambda: self.sleep.sleepers)
+        self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
+        self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
+        self.events = EventCorrelator(settings.name, self.clock)
+        self.store = LocalStore(settings.data_dir / "kept")
+        self.fallback = Fallback(
+            settings,
+            self.proxy,
+            self.registry.on_host_network,
+            self.reporter.record,
+            self.store.save_loopback,
+        )
+        self.memory = memory.MemoryTrimmer()
+        self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
+
+    def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
+        """Creates the parts that need the runtime and the node's address."""
+        settings = self.settings
+        self.runtime = runtime
+        self.address = address
+        capacity = facts.capacity(settings.capacity, settings.data_dir)
+        self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
+        node_facts = NodeFacts(
+            settings.name,
+            self.address.value,
+            self.allocatable.amounts["cpu"],
+            self.allocatable.amounts["memory"],
+            facts.base_environment(),
+            storage_bytes=self.allocatable.amounts["ephemeral-storage"],
+            memory_capacity_bytes=amount_of("memory", capacity["memory"]),
+        )
+        listener = NetworkListener(
+            self.reporter.node_changed,
+            self.store.save_network,
+            self.store.save_policies,
+            self.reporter.record,
+            self._ranges_changed,
+            lambda: self.reporter.connected,
+        )
+        self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
+        self.ports.on_claims = self.network.health_ports.yield_to
+        self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
+        lease = NodeLease(self.session, runtime, self.registry, lease_ns)
+        self.context: WorkerContext = WorkerContext(
+            settings,
+            runtime,
+            node_facts,
+            self.ports,
+            self.reporter,
+            self.clock,
+            settings.backoff,
+            services=self.proxy.catalog.services,
+            resources_for=self.allocatable.resources_for,
+            pod_resized=self.allocatable.retry_resizes,
+            leased=lease.wait_until_held,
+            address_assigned=self.address.assigned,
+            tokens=self.tokens,
+            images=self.images,
+            mount_namespace=runtime.mount_namespace,
+            network=self.network.pods,
+            loopback_places=self.fallback.places,
+            write_names=self.fallback.write_names,
+        )
+        self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
+        self.lease = lease
+        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
+        self.keeper = VolumeKeeper(
+            settings.name, self.context.volumes, folders, self.session.outbox.report_volume
+        )
+        self.disks = DiskMeter(self.session.outbox.report_disks)
+        self.held = HeldVolumes(
+            settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
+        )
+        self.orders = OrderHandler(self.context, self.registry, self.network, self.session.outbox.report)
+        self.edge = ProxySwitch(
+            self.context, self.registry, self.network, self.store, self.session.outbox, self.sleep
+        )
+        self.static = StaticPods(
+            settings.manifest_dir or settings.data_dir / "manifests",
+            settings.name,
+            self.registry,
+            self.orders.stored,
+            self.orders.start_static,
+            partial(self.reporter.record, None),
+        )
+        self.pod_meter = PodMeter(runtime, self.clock)
+        self.evictions = Evictions(self.context, self.registry, self.pod_meter, self.reporter.node_changed)
+        self.context.pressures = self.evictions.current
+        self.status = NodeStatus(
+            settings,
+            runtime,
+            self.allocatable.capacity,
+            self.allocatable.quantities,
+            self.address,
+            self.network,
+            self.clock,
+            lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
+            self.images.report,
+        )
+        self.persistence = Persistence(
+            self.store,
+            self.orders,
+            self.context.configs,
+            self.context.volumes,
+            self.proxy.catalog,
+            self.session,
+            settings.master_wait_seconds,
+        )
+
+    async def _ranges_changed(self) -> None:
+        await self.orders.fail_stranded()

@@ -1,0 +1,73 @@
+"""Restores the node's pods, ConfigMaps and Services from its local store at start, and stores changes.
+
+With the store, a node that boots without a master runs its pods and serves its node ports.
+"""
+
+import asyncio
+from typing import Final
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.records import dataclass
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.daemon.local_store import LocalStore, StoredState
+from orchestra_agent.daemon.updates import OrderHandler
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.pod_model.lifecycle.unknown_exits import REBOOTED, SPAWNER_LOST
+from orchestra_agent.pod_model.spec.configs import Configs
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+# Between two writes of Services and endpoints: pods that keep failing must not wear out an SD card.
+_ROUTES_INTERVAL_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class Persistence:
+    """Connects the local store to the parts whose state it holds.
+
+    master_wait_seconds: how long to wait for a master before stored pods start without one.
+    """
+
+    store: LocalStore
+    orders: OrderHandler
+    configs: Configs
+    volumes: VolumeCatalog
+    catalog: ServiceCatalog
+    session: MasterSession
+    master_wait_seconds: float
+
+    def start(self, stored: StoredState, supervisor: Supervisor) -> None:
+        """Restores `stored`, then starts the tasks that store changes."""
+        self.orders.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
+        if stored.configs:
+            self.configs.load(stored.configs)
+        self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
+        self.volumes.handle(wire.Orders.FromString(stored.volumes))
+        self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
+        supervisor.start("store", self.store.run)
+        supervisor.start("routes", self._store_routes)
+        supervisor.start("alone", self._start_without_master)
+
+    async def _store_routes(self) -> None:
+        changed = asyncio.Event()
+        self.catalog.subscribe(lambda _: changed.set())
+        # Once at start too: the stored file may have been damaged, and routes may not change for months.
+        self.store.save_routes(self.catalog.dump)
+        while True:
+            await changed.wait()
+            changed.clear()
+            self.store.save_routes(self.catalog.dump)
+            await asyncio.sleep(_ROUTES_INTERVAL_S)
+
+    async def _start_without_master(self) -> None:
+        """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`."""
+        session = self.session
+        while not session.synced.is_set():
+            try:
+                async with asyncio.timeout(self.master_wait_seconds):
+                    await session.synced.wait()
+            except TimeoutError:
+                # While another agent with this name may be alive, its pods must not run here too.
+                if not session.connected and not session.registration.contested:
+                    self.orders.start_stored()
+                    return

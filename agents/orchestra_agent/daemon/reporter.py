@@ -1,0 +1,82 @@
+"""Tells the master, and the node's local store, what happens to the node and its pods."""
+
+from typing import Protocol
+
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra_agent.daemon.local_store import LocalStore
+from orchestra_agent.daemon.node_status import NodeStatus
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.network.services.port_events import port_event
+from orchestra_agent.pod_model.lifecycle import instructions
+from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.managers.address_change import AddressChangeHandler
+from orchestra_agent.pods.managers.allocatable import Allocatable
+from orchestra_agent.pods.managers.static_pods import StaticPods
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.settings import AgentSettings
+
+
+class Concerned(Protocol):
+    """The parts of an agent that reports concern. They are made after the reporter, which they need."""
+
+    address_change: AddressChangeHandler
+    allocatable: Allocatable
+    events: EventCorrelator
+    registry: PodRegistry
+    session: MasterSession
+    settings: AgentSettings
+    static: StaticPods
+    status: NodeStatus
+    store: LocalStore
+
+
+class NodeReporter:
+    """Implements the Reporter of the pods' workers."""
+
+    def __init__(self, parts: Concerned) -> None:
+        self._parts = parts
+        # Whether the agent stops. Pods that stop only for that reason are not reported.
+        self.is_stopping = False
+
+    @property
+    def connected(self) -> bool:
+        """Whether a master is connected, which can drain pods."""
+        return self._parts.session.connected and not self.is_stopping
+
+    def report(self, report: wire.PodReport) -> None:
+        """Sends and stores a pod's new status."""
+        parts = self._parts
+        parts.address_change.pod_changed()
+        if not self.is_stopping:
+            parts.session.outbox.report(report)
+            worker = parts.registry.get(report.uid)
+            if worker is not None and not report.finished:
+                parts.store.save_pod(worker.pod, report.status)
+        if report.status.phase in FINISHED:
+            parts.allocatable.retry_resizes()
+
+    def record(self, about: core.Pod | core.Service | None, event: instructions.RecordEvent) -> None:
+        """Sends an event about a pod or a Service, or with None about the node."""
+        if not self.is_stopping:
+            self._parts.session.outbox.record(self._parts.events.event(about, event))
+
+    def record_port(self, service: core.Service, port: int, why: str) -> None:
+        """Sends an event about a port of a Service."""
+        parts = self._parts
+        event = port_event(parts.settings.name, port, why)
+        parts.session.outbox.record(parts.events.event(service, event))
+
+    def node_changed(self) -> None:
+        """Sends the node's new status."""
+        self._parts.session.outbox.report_node(self._parts.status.report())
+
+    def finished(self, uid: str) -> None:
+        """Forgets a pod whose processes and files are gone."""
+        parts = self._parts
+        parts.registry.remove(uid)
+        parts.allocatable.retry_resizes()
+        parts.static.schedule_sync()
+        if not self.is_stopping:
+            parts.store.delete_pod(uid)

@@ -1,0 +1,109 @@
+"""Removes what an agent has left on a machine: processes, network, mounts, control groups and files."""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.volumes import VOLUMES_FOLDER
+from orchestra_agent.daemon.cleanup import stop_leftovers
+from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.node.data_dir import NETWORK_FILE, locked
+from orchestra_agent.node.tree_removal import mounts_below, remove_tree
+from orchestra_agent.runtime.launcher import SpawnerFiles
+from orchestra_agent.runtime.spawner import mountinfo, process_tags, syscalls
+from orchestra_agent.volumes import node_logs
+from orchestra_agent.volumes.directory import remove_others
+
+# What agents create in their data directory. Other files are kept.
+_FOLDERS: Final = (
+    "pods",
+    "log",
+    "images",
+    "held",
+    "kept",
+    "manifests",
+    "proxy",
+    "spawner",
+    "mount-points",
+    "identity",
+    "identity.damaged",
+)
+_FILES: Final = (
+    "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
+    "agent.lock", NETWORK_FILE,
+)  # fmt: skip
+
+
+def _own_mounts(data_dir: Path) -> list[str]:
+    """A disk for persistent volumes stays mounted."""
+    top = data_dir.resolve()
+    return [point for point in mounts_below(top) if not Path(point).is_relative_to(top / VOLUMES_FOLDER)]
+
+
+def plan_reset(data_dir: Path) -> list[str]:
+    """Describes each step of a reset to users. Empty if there is nothing to remove."""
+    files = SpawnerFiles(data_dir)
+    steps = []
+    if files.tag.exists() or files.tag_copy.exists():
+        running = process_tags.leftovers(files.node_tag())
+        if running:
+            steps.append(f"kill {len(running)} processes of its pods")
+        if devices.exists(names := Names(files.node_tag())):
+            steps.append(f"delete its network devices, its routes and the nftables table {names.table}")
+    client = files.connect() if data_dir.is_dir() else None
+    if client is not None:
+        client.close()
+        steps.append("end the spawner, with its namespaces, mounts and control groups")
+    steps += [f"unmount {mountinfo.printable(point)}" for point in _own_mounts(data_dir)]
+    for name in _FOLDERS:
+        entries = len(os.listdir(data_dir / name)) if (data_dir / name).is_dir() else 0
+        if entries:
+            steps.append(f"delete {data_dir / name} ({entries} {'entry' if entries == 1 else 'entries'})")
+    if any((data_dir / name).exists() for name in _FILES):
+        steps.append(f"delete the agent's other files in {data_dir}")
+    return steps
+
+
+async def reset(data_dir: Path, say: Callable[[str], None], node_log_dir: Path | None = None) -> None:
+    """Prints each step and carries it out. Raises: OrchestraError when an agent runs there."""
+    if not (data_dir / _FILES[0]).exists() and not (data_dir / _FILES[1]).exists():
+        say(f"{data_dir}: no agent has used this directory, nothing to do")
+        return
+    with locked(data_dir):
+        for step in plan_reset(data_dir):
+            say(step)
+        await stop_leftovers(data_dir)
+        for left in await asyncio.to_thread(_remove, data_dir):
+            is_data = Path(left).name == VOLUMES_FOLDER
+            why = "has the data of persistent volumes" if is_data else "was not created by the agent"
+            say(f"{left} {why}, and is kept")
+        if node_log_dir is not None:
+            node_logs.remove_if_empty(node_log_dir)
+
+
+def _remove(data_dir: Path) -> Sequence[str]:
+    for point in _own_mounts(data_dir):
+        try:
+            syscalls.unmount(point)
+        except OSError as error:
+            raise OrchestraError(
+                f"{point} cannot be unmounted ({error.strerror}): run this as root"
+            ) from None
+    # Pods' logs may be outside the data directory.
+    remove_others(data_dir, set)
+    for name in _FOLDERS:
+        remove_tree(data_dir / name)
+    for name in _FILES:
+        (data_dir / name).unlink(missing_ok=True)
+    with contextlib.suppress(OSError):
+        # Only if it is empty.
+        (data_dir / VOLUMES_FOLDER).rmdir()
+    left = [str(data_dir / name) for name in os.listdir(data_dir)]
+    if not left:
+        data_dir.rmdir()
+    return left

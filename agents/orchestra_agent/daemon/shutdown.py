@@ -1,0 +1,88 @@
+"""Shuts an agent down: its pods keep running, stop with it, or move to other nodes."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from orchestra.aio import notify
+from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
+from orchestra_agent.daemon.local_store import LocalStore
+from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.pods.managers import node_shutdown
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+log = get_logger("agent")
+
+# How long the master waits for a restarted agent before it replaces the node's pods.
+RESTART_SECONDS: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class AgentShutdown:
+    """The steps by which an agent ends, and the parts of the agent that they need."""
+
+    settings: AgentSettings
+    session: MasterSession
+    registry: PodRegistry
+    volumes: VolumeCatalog
+    store: LocalStore
+    death_notice: DeathNoticeUpdater
+    # Called before the agent stops its pods. The agent starts and reports no pods from then on.
+    close: Callable[[], None]
+
+    async def run(self) -> bool:
+        """Tells the master that the agent ends, and stops or moves pods as configured.
+
+        Returns whether to stop the spawner too.
+        """
+        if await node_shutdown.is_shutting_down():
+            await self._shut_node_down()
+            return True
+        if self.settings.stop_pods_on_exit:
+            await self._flush()
+            await self.session.say_goodbye()
+            self.close()
+            await self.registry.stop_all(self.settings.exit_grace_seconds)
+            return True
+        await self._flush()
+        attended = self.death_notice.stays_open and self._is_any_running()
+        await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
+        if len(self.registry):
+            log.warning(
+                "the agent stops, its pods keep running: the next agent of this data directory takes them "
+                "over; without one they are replaced elsewhere. --stop-pods stops them with the agent",
+                pods=len(self.registry), wait_s=RESTART_SECONDS,
+            )  # fmt: skip
+        return False
+
+    async def _shut_node_down(self) -> None:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        critical_s = self.settings.shutdown_critical_seconds
+        seconds = self.settings.shutdown_seconds
+        notify.extend_stop_timeout(seconds + critical_s)
+        moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
+        left_s = seconds - critical_s - (loop.time() - began)
+        await node_shutdown.wait_for_last_copies(
+            self.session, self.registry, self.volumes, self.settings.name, left_s
+        )
+        await self._flush()
+        # Pods that no other node can take start here again after the reboot.
+        await self.session.say_goodbye(restarting_s=0 if moved else RESTART_SECONDS)
+        self.close()
+        left_s = max(seconds - (loop.time() - began), critical_s)
+        await node_shutdown.stop_pods(self.registry, left_s, critical_s)
+
+    async def _flush(self) -> None:
+        """Writes the newest changes, which the store batches."""
+        with contextlib.suppress(OSError):
+            await self.store.flush()
+
+    def _is_any_running(self) -> bool:
+        """Whether a container runs here. Without one the spawner sends no death notice."""
+        return any(c.runs for worker in self.registry for c in worker.state.containers)

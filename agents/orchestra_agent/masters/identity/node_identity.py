@@ -1,0 +1,272 @@
+"""NodeIdentity: dials masters as this node. It joins when it has to, and keeps the certificate current."""
+
+import asyncio
+import contextlib
+import json
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.channel import open_channel
+from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
+from orchestra.aio.rpc.http2.certificates import client_context
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
+from orchestra.aio.rpc.services import stub
+from orchestra.aio.waiting import in_thread
+from orchestra.base.addresses import is_loopback
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import identity_v1_pb2 as pb
+from orchestra.security.auth.tokens import token_id
+from orchestra_agent.masters.identity.files import IdentityFiles, State
+from orchestra_agent.masters.identity.join_messages import JoinOrder, Outcome
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.masters.session.registration import Registration
+from orchestra_agent.node.damaged_files import SUFFIX, move_aside
+from orchestra_agent.settings import AgentSettings
+
+if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra.pb.identity_v1_pb2_grpc import IdentityAsyncStub
+
+log = get_logger("agent.identity")
+
+# Each attempt starts a process.
+_JOIN_MS: Final = (200, 10_000)
+_RENEW_MS: Final = (100, 30_000)
+
+
+class NodeIdentity:
+    """The node's credentials, with which it joins a cluster and dials the masters.
+
+    A node that has joined never falls back to plain text: an impostor could then run programs on it. The
+    exception is a new cluster of the same user on this machine, which takes the place of an earlier one.
+    """
+
+    def __init__(self, settings: AgentSettings) -> None:
+        """Reads the identity's files. Raises: OSError, OrchestraError."""
+        self.files = IdentityFiles(settings.data_dir)
+        # None until the node has joined, and in an open cluster.
+        self.tls: Tls | None = None
+        self.state = State()
+        # The stub for the Identity service on the session's connection, if that has TLS.
+        self.calls: IdentityAsyncStub | None = None
+        self._settings = settings
+        self._by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
+        self._channels: dict[str, tuple[Channel, bool]] = {}
+        self._joining: asyncio.Task[str] | None = None
+        self._backoff = Backoff(*_JOIN_MS)
+        self._failed = False
+        self._saving = asyncio.Lock()
+        self._refusals: dict[str, str] = {}
+        self._hopeless = asyncio.Event()
+        self._load()
+        self._is_local = (
+            settings.joins_locally and not settings.join and all(map(is_loopback, settings.masters))
+        )
+        self._must_join = self.tls is None and (settings.join is not None or self._is_local)
+
+    def _load(self) -> None:
+        """Reads the state and the certificate from the disk, and moves the files aside if they are damaged.
+
+        For a fault that may pass it raises OSError, and keeps what it has.
+        """
+        try:
+            state = self.files.load_state()
+            tls = self.files.load_tls() if state.name else None
+            if tls is not None:
+                client_context(tls)
+        except (FileNotFoundError, IsADirectoryError, NotADirectoryError, ValueError, UsageError) as error:
+            move_aside(self.files.folder, str(error))
+            state = State()
+            tls = None
+        self.state = state
+        self.tls = tls
+
+    @property
+    def masters(self) -> list[str]:
+        """The addresses that masters have sent to this agent or an earlier one."""
+        if self._has_new_token:
+            # It may be another cluster's.
+            return []
+        return [address for address in self.state.masters.split(",") if address]
+
+    def tls_files(self) -> list[str]:
+        """Returns the server name and the paths of the authorities, the certificate and the key.
+
+        Other processes need them, such as the spawner for its death notice. The list is empty without TLS.
+        """
+        paths = self.files.authorities, self.files.certificate, self.files.key
+        return [] if self.tls is None else [self.tls.server_name, *map(str, paths)]
+
+    @contextlib.asynccontextmanager
+    async def dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
+        """The session's Dial."""
+        if self._must_join:
+            await _reach(master)
+            await self._join(master)
+        has_tls = self.tls is not None
+        if not has_tls and not self._is_local and self.files.folder.with_suffix(SUFFIX).exists():
+            raise ConnectionRefusedError(
+                f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
+                "master, and start the agent with --join and a new string"
+            )
+        async with open_channel(master, keepalive=AGENT_KEEPALIVE, tls=self.tls) as channel:
+            try:
+                await channel.connected()
+            except ConnectionRefusedError as error:
+                if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
+                    self._must_join = self._has_new_token or (
+                        self._is_local and self.state.joined_by == self._by
+                    )
+                    raise ConnectionRefusedError(advice) from None
+                raise
+            self._channels[master] = channel, has_tls
+            try:
+                yield stub(channel, wire.DESCRIPTOR.services_by_name["Agents"])
+            finally:
+                # A newer connection to the same master may have taken its place.
+                if master in self._channels and self._channels[master][0] is channel:
+                    del self._channels[master]
+
+    @property
+    def _has_new_token(self) -> bool:
+        return self._settings.join is not None and self.state.joined_by != self._by
+
+    def refused(self) -> None:
+        """A master does not accept the credentials.
+
+        A revoked node stays out until it gets a new join string.
+        """
+        self._must_join = self._has_new_token or self.state.name != self._settings.name
+
+    async def _join(self, master: str) -> None:
+        """Joins. The attempt goes on when the caller gives up, and others share it.
+
+        Raises: ConnectionRefusedError.
+        """
+        if self._must_join and (self._joining is None or self._joining.done()):
+            self._joining = asyncio.create_task(self._run_join(master))
+        if self._joining is not None and (why := await asyncio.shield(self._joining)):
+            raise ConnectionRefusedError(why)
+
+    async def _run_join(self, master: str) -> str:
+        """Why it has failed, or ""."""
+        if self._failed:
+            await asyncio.sleep(self._backoff.next_ms() / 1000)
+        settings = self._settings
+        join = self._settings.join
+        only_own = self.tls is not None and join is None
+        order = JoinOrder(
+            str(settings.data_dir), settings.name, master, join.text() if join else "", self._by, only_own
+        )
+        outcome, why = await _run_program(order)
+        self._failed = outcome not in (Outcome.JOINED, Outcome.OPEN) or (
+            outcome == Outcome.OPEN and join is not None
+        )
+        if self._failed:
+            # With what it has, the node tries again in the ordinary way.
+            self._must_join = self.tls is None and (join is not None or self._is_local)
+            if outcome == Outcome.REFUSED and join is not None and self.tls is None:
+                self._refusals[master] = why
+                if causes.UNTRUSTED not in why or self._refusals.keys() >= set(settings.masters):
+                    self._hopeless.set()
+            return why or f"joining has failed with exit code {outcome}"
+        if outcome == Outcome.OPEN:
+            self.files.state.unlink(missing_ok=True)
+        else:
+            log.info("joined the cluster", master=master, node=settings.name)
+        self._must_join = False
+        self._load()
+        return ""
+
+    async def fail_if_refused(self, *, has_pods: bool) -> None:
+        """Ends a new agent whose join string is of no use. Raises: OrchestraError."""
+        try:
+            await self._hopeless.wait()
+            if not has_pods:
+                master, why = self._refusals.popitem()
+                raise OrchestraError(f"cannot join the cluster at {master}: {why}")
+            await asyncio.Event().wait()
+        finally:
+            if self._joining is not None:
+                self._joining.cancel()
+
+    async def remember_masters(self, registration: Registration) -> None:
+        """Stores the masters' addresses, for the next agent and for pods. Endless."""
+        while True:
+            seen = registration.version
+            async with self._saving:
+                masters = ",".join(registration.masters) or registration.master
+                if self.tls is not None and masters not in ("", self.state.masters):
+                    self.state = self.state._replace(masters=masters)
+                    try:
+                        await in_thread(self.files.save, self.state)
+                    except OSError as error:
+                        log.warning("cannot store the masters' addresses", why=error)
+            await registration.wait_for_change(seen)
+
+    async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
+        """Follows the masters' authorities on the connection of each session. Endless."""
+        registration = session.registration
+        backoff = Backoff(*_RENEW_MS)
+        while True:
+            seen = registration.version
+            pause_s = None
+            if session.connected and registration.master in self._channels:
+                try:
+                    await self._follow(session, renew_tokens)
+                except (CallError, OSError) as error:
+                    # Masters of 0.3.0 do not have the call.
+                    if not isinstance(error, CallError) or error.code is not Code.UNIMPLEMENTED:
+                        write = log.debug if isinstance(error, CallError) else log.warning
+                        write("cannot renew the node's certificate", why=error)
+                        pause_s = backoff.next_ms() / 1000
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await registration.wait_for_change(seen)
+                backoff.reset()
+
+    async def _follow(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
+        master = session.registration.master
+        channel, has_tls = self._channels[master]
+        calls: IdentityAsyncStub = stub(channel, pb.DESCRIPTOR.services_by_name["Identity"])
+        if not has_tls:
+            async for _ in calls.Renew(pb.RenewRequest()):
+                self._must_join = self.tls is None
+                await self._join(master)
+                session.replace_stream()
+            return
+        self.calls = calls
+        while True:
+            # First: the next call tells the masters that nothing here needs the earlier authority.
+            await renew_tokens()
+            async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
+                if not issued.certificate:
+                    return
+                async with self._saving:
+                    await in_thread(self.files.save, self.state, issued)
+                    self._load()
+                log.info("renewed the node's certificate", authorities=issued.version)
+
+
+async def _reach(master: str) -> None:
+    """Spares a process while no master listens. Raises: ConnectionRefusedError."""
+    async with open_channel(master) as channel:
+        await channel.connected()
+
+
+async def _run_program(order: JoinOrder) -> tuple[int, str]:
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-P", "-m", "orchestra_agent.masters.identity.join",
+        stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
+    )  # fmt: skip
+    try:
+        said, _ = await process.communicate(json.dumps(order).encode())
+    finally:
+        if process.returncode is None:
+            process.kill()
+    return await process.wait(), said.decode(errors="replace").strip()

@@ -1,0 +1,77 @@
+"""The death notice: a call in which the spawner tells the master that the agent died and its pods run on.
+
+The spawner has no gRPC, so the agent encodes the call in advance: all the bytes of one HTTP/2 connection.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from orchestra.aio.http2 import frames
+from orchestra.aio.http2.grpc.heads import request_block, request_block_rest
+from orchestra.aio.http2.grpc.messages import framed
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.runtime.contract import Runtime
+
+_SERVICE = wire.DESCRIPTOR.services_by_name["Agents"].full_name
+
+
+def encode_call(
+    authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
+) -> bytes:
+    """All bytes that a client sends for one unary gRPC call on a new connection."""
+    block = request_block(method, authority, b"http", "orchestra") + request_block_rest(None, tuple(metadata))
+    return b"".join(
+        (
+            frames.PREFACE,
+            frames.settings({}),
+            frames.frame(frames.HEADERS, frames.END_HEADERS, 1, block),
+            frames.frame(frames.DATA, frames.END_STREAM, 1, framed(message, packs=False)),
+        )
+    )
+
+
+class DeathNoticeUpdater:
+    """Keeps the spawner's death notice addressed to the master that accepted this agent last.
+
+    stays_open: the spawner will hold its call open until an agent is back, so that the master can tell a dead
+    agent from a dead machine.
+    """
+
+    def __init__(
+        self,
+        session: MasterSession,
+        runtime: Runtime,
+        vouch: wire.VouchRequest,
+        tls: Callable[[], Sequence[str]],
+    ) -> None:
+        """Prepares the notice. `tls` returns what the spawner needs for TLS: nothing in an open cluster."""
+        self._tls = tls
+        self._session = session
+        self._runtime = runtime
+        self._request = vouch.SerializeToString()
+        self._hold_s = float(vouch.restart_seconds)
+        self.stays_open = False
+
+    async def run(self) -> None:
+        """Updates the notice when another master accepts the agent. Endless. Raises: RuntimeLost."""
+        registration = self._session.registration
+        current: object = None
+        while True:
+            seen = registration.version
+            if (
+                registration.master
+                and (registration.master, registration.supports_attend, self._tls()) != current
+            ):
+                current = registration.master, registration.supports_attend, self._tls()
+                self.stays_open = registration.supports_attend and await self._set("Attend", self._hold_s)
+                if not self.stays_open:
+                    # The master or the spawner is of version 0.3 and does not know Attend.
+                    await self._set("Vouch", 0.0)
+            await registration.wait_for_change(seen)
+
+    async def _set(self, method: str, hold_s: float) -> bool:
+        """Returns whether the spawner would hold the call open for `hold_s`."""
+        master = self._session.registration.master
+        host, _, port = master.rpartition(":")
+        call = encode_call(master, f"/{_SERVICE}/{method}", self._request)
+        return await self._runtime.set_death_notice(host.strip("[]"), int(port), call, hold_s, self._tls())

@@ -1,0 +1,255 @@
+"""The agent's session with the leading master: one bidirectional stream, reopened whenever it ends.
+
+Without a master the pods keep running, and the next Register carries the status of every pod. In a large
+cluster any master holds the agent's connection and relays the session, so the next stream takes the same
+connection.
+"""
+
+import asyncio
+import contextlib
+import random
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from orchestra.aio.rpc.contract import CallError, Code
+from orchestra.aio.rpc.metadata import HELD, LOST_MASTER, WANTS_RELAY
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.masters.session.connections import BROKEN, Dial, Doubted, Way, Ways
+from orchestra_agent.masters.session.handler import SessionHandler as SessionHandler
+from orchestra_agent.masters.session.master_choice import Masters
+from orchestra_agent.masters.session.outbox import Outbox
+from orchestra_agent.masters.session.registration import Registration
+from orchestra_agent.masters.session.stream import GOODBYE_TIMEOUT_S, Link, Stream, Wishes
+
+if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+
+log = get_logger("agent.session")
+
+_WELCOME_TIMEOUT_S = 5.0
+
+
+class MasterSession:
+    """Keeps one stream to the leading master. Give `run` to a supervisor.
+
+    wall_ns: the clock of the agent's timestamps, which each message carries so that masters can compare.
+    known: more addresses of masters, from an earlier run. unauthorized: a master has refused the credentials.
+    dial, doubted, has_streams: see Ways.
+    """
+
+    def __init__(
+        self,
+        masters: Sequence[str],
+        handler: SessionHandler,
+        *,
+        known: Sequence[str] = (),
+        unauthorized: Callable[[], None] = lambda: None,
+        rng: random.Random | None = None,
+        dial: Dial | None = None,
+        doubted: Doubted | None = None,
+        has_streams: Callable[[], bool] = bool,
+        registration: Registration | None = None,
+        wall_ns: Callable[[], int] = time.time_ns,
+    ) -> None:
+        self._handler = handler
+        self._unauthorized = unauthorized
+        rng = rng or random.Random()
+        self._masters = Masters(masters, rng)
+        self._masters.welcomed(known)
+        self._ways = Ways(self._masters, dial, doubted, has_streams, self._warn_unreached)
+        self._wishes = Wishes()
+        self.outbox = Outbox(self._wishes.wake)
+        self.registration = registration or Registration()
+        self._link = Link(
+            handler, self._masters, self._ways, self.outbox, self.registration, self._wishes, rng, wall_ns,
+            self._synced,
+        )  # fmt: skip
+        self._connected = False
+        # For further calls to the leader, while it is connected.
+        self.stub: AgentsAsyncStub | None = None
+        # Set once any master has sent all orders that it has for this node.
+        self.synced = asyncio.Event()
+        # (master, cause) of warnings that were logged.
+        self._warned: set[tuple[str, str]] = set()
+        self._said_goodbye = asyncio.Event()
+
+    @property
+    def connected(self) -> bool:
+        """Whether a master has accepted this agent and the stream is open."""
+        return self._connected
+
+    @property
+    def masters(self) -> list[str]:
+        """The masters' addresses, beginning with the one that has answered last."""
+        return self._masters.likeliest_first
+
+    @property
+    def has_other_masters(self) -> bool:
+        """Whether another master can take over from the one that is connected."""
+        return self._masters.are_several
+
+    def reconnect(self) -> None:
+        """Replaces the stream, because the machine has lost the address that it uses."""
+        self._wishes.reconnect = True
+        self._wishes.wake.set()
+
+    def replace_stream(self) -> None:
+        """Replaces a stream that works, after telling the master to wait for the next one."""
+        self._wishes.replace = True
+        self._wishes.wake.set()
+
+    def request_lease(self) -> None:
+        """Requests a lease with a heartbeat now, and renews it from then on."""
+        self.registration.lease_wanted = True
+        self._wishes.beat_now()
+
+    async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
+        """Tells the master that this agent ends. Bound: 1 s.
+
+        restarting_s: how long to wait for it to come back. attended: its spawner is about to call the master.
+        """
+        if not self._connected:
+            return
+        self._wishes.goodbye = wire.Goodbye(
+            restarting=restarting_s > 0, restart_seconds=restarting_s, attended=attended
+        )
+        self._wishes.wake.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(GOODBYE_TIMEOUT_S):
+                await self._said_goodbye.wait()
+
+    async def run(self) -> None:
+        """Opens one stream after another, until the goodbye."""
+        async with contextlib.aclosing(self._ways):
+            while not self._said_goodbye.is_set():
+                wait_ms = await self._attempt()
+                if not self._ways.has_better and not self._said_goodbye.is_set():
+                    await asyncio.sleep(wait_ms / 1000)
+
+    async def _attempt(self) -> int:
+        """Runs one stream. Returns the milliseconds to wait before the next."""
+        wishes = self._wishes
+        way = await self._ways.take_next(keeps=not (wishes.reconnect or wishes.replace))
+        wishes.reconnect = wishes.replace = False
+        master = way.address if way else self._masters.take()
+        try:
+            way = way or await self._ways.connect(master)
+        except BROKEN as error:
+            self._note_refusal(error)
+            if isinstance(error, TimeoutError):
+                self._warn_unreached(master, error)
+                return self._masters.unreached() + self._masters.timed_out()
+            return self._masters.unreached()
+        stream: Stream | None = None
+        try:
+            way.keep_alive(self._masters.keepalive)
+            open_session: Any = way.stub.Session
+            way.calls.append(call := open_session(metadata=self._metadata()))
+            stream = Stream(self._link, way, call)
+            wait_ms = await self._register(stream, way)
+            self._ways.leave_for_better(way)
+            return wait_ms
+        except BROKEN as error:
+            # The call and the stream's tasks keep the error, whose traceback would close a cycle.
+            error.__traceback__ = None
+            return self._broke(way, error, is_synced=stream is not None and stream.is_synced)
+        finally:
+            self._connected = False
+            self.stub = None
+            if stream is not None and stream.has_followed:
+                self._handler.follow_loads(())
+            await way.close()
+
+    def _note_refusal(self, error: BaseException) -> None:
+        if isinstance(error, CallError) and error.code in (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED):
+            self._unauthorized()
+
+    def _broke(self, way: Way, error: BaseException, *, is_synced: bool) -> int:
+        """A stream has ended with an error. Returns the milliseconds to wait."""
+        self._note_refusal(error)
+        is_interrupted = isinstance(error, EOFError) or (
+            isinstance(error, CallError) and error.code is Code.UNAVAILABLE
+        )
+        is_held = is_interrupted and self._masters.is_large and way.is_open and not self._ways.has_better
+        if is_held and (wait_ms := self._masters.stays(way.address, synced=is_synced)) is not None:
+            log.info("the session has ended: registering again", master=way.address, why=_cause(error))
+            self._ways.keep(way)
+            return wait_ms
+        self._warn_unreached(way.address, error)
+        if not self._connected:
+            late_ms = self._masters.timed_out() if isinstance(error, TimeoutError) else 0
+            return self._masters.failed(way.address) + late_ms
+        wait_ms = self._masters.ended(way.address, synced=is_synced)
+        self._ways.leave_for_better(way)
+        return wait_ms
+
+    async def _register(self, stream: Stream, way: Way) -> int:
+        """Registers, and serves the stream to its end. Returns the milliseconds to wait before the next."""
+        master = way.address
+        first = await stream.register(self._masters.welcome_seconds(_WELCOME_TIMEOUT_S))
+        if first.HasField("refused"):
+            return self._refused(way, first.refused)
+        welcome = first.welcome
+        log.info("registered", master=welcome.master or master)
+        self._connected = True
+        self.stub = way.stub
+        self.registration.masters = tuple(welcome.masters)
+        self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
+        self._masters.welcomed(welcome.masters)
+        self._ways.settled()
+        self._masters.accepted(master, welcome.relayed_to)
+        if welcome.relayed_to:
+            log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
+        self._wishes.heartbeat |= bool(self._masters.missed)
+        if (refused := await stream.serve(welcome.relayed_to)) is not None:
+            return self._refused(way, refused)
+        if stream.has_said_goodbye and self._wishes.goodbye is None:
+            return self._masters.redirected(master)
+        if stream.has_said_goodbye:
+            self._said_goodbye.set()
+        return 0
+
+    def _synced(self) -> None:
+        self.synced.set()
+        self._warned.clear()
+        self._masters.synced()
+
+    def _metadata(self) -> tuple[tuple[str, str], ...] | None:
+        if self._masters.is_large:
+            return ((HELD, "true"),)
+        relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
+        return ((LOST_MASTER, self._masters.lost), *relay) if self._masters.lost else None
+
+    def _warn_unreached(self, master: str, error: BaseException) -> None:
+        self._warn_once("cannot connect to the master", master, _cause(error))
+
+    def _warn_once(self, message: str, master: str, why: str) -> None:
+        """Logs each master and cause once, until the agent is in sync with a master again."""
+        if (master, why) not in self._warned:
+            self._warned.add((master, why))
+            log.warning(message, master=master, why=why)
+
+    def _refused(self, way: Way, refused: wire.Refused) -> int:
+        """Returns the milliseconds to wait before registering again."""
+        master = way.address
+        if refused.HasField("pace"):
+            self._masters.follow_pace(refused.pace)
+            if self._masters.choose(refused.masters, master) == master:
+                self._ways.keep(way)
+            return 0
+        if refused.leader_address:
+            log.info("redirected to the leading master", master=master, leader=refused.leader_address)
+            return self._masters.redirected(refused.leader_address)
+        self.registration.refused(taken=refused.taken, displaced=refused.displaced)
+        self._warn_once("refused by the master", master, refused.reason)
+        return self._masters.refused(int(refused.retry_after_ms))
+
+
+def _cause(error: BaseException) -> str:
+    if isinstance(error, CallError):
+        return error.cause
+    if isinstance(error, TimeoutError):
+        return "it does not answer"
+    return str(error) or type(error).__name__

@@ -1,0 +1,123 @@
+"""Serves DNS over TCP, which clients use for replies that do not fit a datagram. Source: RFC 7766."""
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import Final
+
+from orchestra.base.log import get_logger
+from orchestra_agent.network.dns.quota import Quota
+from orchestra_agent.network.dns.settings import QUERY_BYTES, Settings
+
+log = get_logger("agent.dns")
+
+# At most this many queries of one connection wait for a resolver.
+_PIPELINED_MAX: Final = 16
+# The kernel's buffer limits how much the event loop reads ahead.
+_RECEIVE_BYTES: Final = 4096
+
+
+def framed(message: bytes) -> bytes:
+    """Returns a message with its length before it, as it is sent over TCP."""
+    return len(message).to_bytes(2) + message
+
+
+async def read_framed(reader: asyncio.StreamReader) -> bytes:
+    """Reads the next message of a TCP connection. Raises: EOFError, OSError."""
+    return await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
+
+
+class TcpServer:
+    """Accepts connections and answers their queries, with a limit on the connections of each client.
+
+    `respond` is called with a query and the client's address, and returns the reply or a task for it.
+    """
+
+    def __init__(
+        self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: Settings
+    ) -> None:
+        self._respond = respond
+        self._idle_s = settings.idle_s
+        self._quota = Quota(settings.connections_max)
+        self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}
+        self._turn = asyncio.Lock()
+        self._closed = False
+
+    async def serve(self, listening: socket.socket) -> None:
+        """Serves the connections of a listening socket until it is cancelled."""
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
+        server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES)
+        try:
+            await asyncio.Future()
+        finally:
+            self._closed = True
+            server.close()
+            for task in self._connections:
+                task.cancel()
+            if self._connections:
+                await asyncio.wait(self._connections)
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # A client that has already reset the connection has no address.
+        peer = writer.get_extra_info("peername")
+        if self._closed or peer is None or not self._quota.take(peer[0]):
+            writer.transport.abort()
+            return
+        # The next query is read only when the kernel has taken the replies.
+        writer.transport.set_write_buffer_limits(0)
+        task = asyncio.create_task(self._converse(reader, writer, peer[0]))
+        self._connections[task] = (peer[0], writer)
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        client, writer = self._connections.pop(task)
+        self._quota.release(client)
+        writer.transport.abort()
+
+    async def _converse(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: str
+    ) -> None:
+        waiting: set[asyncio.Task[bytes]] = set()
+
+        def send(reply: bytes) -> None:
+            if reply and not writer.is_closing():
+                writer.write(framed(reply))
+
+        def resolved(task: asyncio.Task[bytes]) -> None:
+            waiting.remove(task)
+            if not task.cancelled():
+                send(task.result())
+
+        try:
+            while query := await self._next_query(reader, writer):
+                # All connections together get one query for each round of the event loop.
+                async with self._turn:
+                    await asyncio.sleep(0)
+                    reply = self._respond(query, client)
+                if isinstance(reply, bytes):
+                    send(reply)
+                    continue
+                waiting.add(reply)
+                reply.add_done_callback(resolved)
+                if len(waiting) >= _PIPELINED_MAX:
+                    await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            # A client may close its half of the connection before it has read the replies.
+            if waiting:
+                await asyncio.wait(waiting)
+            async with asyncio.timeout(self._idle_s):
+                writer.close()
+                await writer.wait_closed()
+        except OSError as error:
+            log.debug("closing a connection", client=client, error=repr(error))
+
+    async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
+        """Reads the next query, or returns b"" after the last one. A long query is cut, as a datagram is.
+
+        Raises: OSError, also at a timeout.
+        """
+        async with asyncio.timeout(self._idle_s):
+            await writer.drain()
+            try:
+                return (await read_framed(reader))[:QUERY_BYTES]
+            except EOFError:
+                return b""

@@ -1,0 +1,105 @@
+"""Switches the fallback on while the node has no pod network. Nodes that have one do not load its code."""
+
+import asyncio
+import os
+from collections.abc import Callable, Collection, Iterable
+from typing import TYPE_CHECKING
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
+from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.settings import AgentSettings
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.fallback.hosts_files import HostsFiles
+    from orchestra_agent.network.fallback.services import LoopbackServices
+
+log = get_logger("agent.proxy")
+
+
+class Fallback:
+    """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
+
+    `pods` returns the node's pods. The other arguments are passed on to LoopbackServices.
+    """
+
+    def __init__(
+        self,
+        settings: AgentSettings,
+        proxy: NodePortProxy,
+        pods: Callable[[], Iterable[core.Pod]],
+        record: Callable[[core.Service, RecordEvent], None],
+        save: Callable[[Callable[[], bytes]], None],
+    ) -> None:
+        self._settings = settings
+        self._proxy = proxy
+        self._pods = pods
+        self._record = record
+        self._save = save
+        self._stored = b""
+        self._idle = True
+        self._domain = ""
+        self._services: LoopbackServices | None = None
+        self._files: HostsFiles | None = None
+        self._switched = asyncio.Event()
+
+    def restore(self, stored: bytes, *, idle: bool) -> None:
+        """Takes what the previous agent has saved. Call it before `turn_on`."""
+        self._stored = stored
+        self._idle = idle
+
+    def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
+        """Starts the fallback, or tells a running one of changes. The caller must then `sync` the proxy."""
+        from orchestra_agent.network.fallback.hosts_files import HostsFiles
+        from orchestra_agent.network.fallback.services import LoopbackServices
+
+        if self._services is None:
+            name = self._settings.name
+            seed = os.fsencode(self._settings.data_dir.absolute())
+            try:
+                self._services = LoopbackServices(
+                    self._proxy,
+                    name,
+                    self._record,
+                    self._save,
+                    seed=seed,
+                    stored=self._stored,
+                    idle=self._idle,
+                )
+            except OSError as error:
+                log.warning("Services get no loopback addresses: only node ports work", why=error)
+                return
+            self._files = HostsFiles(self._services, self._pods, runtime.open_pod_file, lambda: self._domain)
+            self._switched.set()
+        self._services.set_nodes(nodes)
+        if domain != self._domain:
+            self._domain = domain
+            self._services.names_changed.set()
+
+    def turn_off(self) -> None:
+        """Stops the fallback. The proxy's next `sync` closes the loopback addresses."""
+        if self._services is not None:
+            self._services.close()
+            self._services = self._files = None
+            self._switched.set()
+
+    async def run(self) -> None:
+        """Runs the tasks of the two parts whenever the fallback is on, until it is cancelled."""
+        while True:
+            self._switched.clear()
+            parts = (part.run() for part in (self._services, self._files) if part is not None)
+            await first_of(self._switched.wait(), *parts)
+
+    def places(self, service: core.Service) -> list[tuple[Place, core.ServicePort]]:
+        """Where pods find the ports of a Service."""
+        return self._services.places(service) if self._services is not None else []
+
+    async def write_names(self, pod: core.Pod) -> None:
+        """Puts the Services into the /etc/hosts of a sandbox that was just opened."""
+        if self._files is not None:
+            await self._files.write(pod)

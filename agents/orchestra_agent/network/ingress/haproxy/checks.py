@@ -1,0 +1,123 @@
+"""Finds the rules and certificates that HAProxy rejects, before they can break a whole configuration."""
+
+import asyncio
+import re
+import shutil
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from orchestra_agent.network.ingress.haproxy.files import Version, error_files, head
+from orchestra_agent.network.ingress.haproxy.folder import write_private
+from orchestra_agent.network.ingress.haproxy.plan import Pem
+from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
+
+_CHECK_SECONDS: Final = 120
+_ALERT: Final = re.compile(r"^\[ALERT\].*?\[check\.cfg:(\d+)\][ :]*(.*)$", re.MULTILINE)
+_PATTERN: Final = re.compile(
+    r"regex '\(\*LIMIT_MATCH=\d+\)\^\(\?:(.*)\\E\)\\z' is invalid \(error=(.*), erroffset"
+)
+
+
+class Checker:
+    """Runs `haproxy -c` on configurations that have one section for each thing to check."""
+
+    def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
+        self._scratch = folder / "check"
+        # Has a link to each file. HAProxy has to find its working directory by getcwd(3), which it cannot if
+        # the folder is a pod's volume in another mount namespace.
+        self._links = folder.with_name(f"{folder.name}-check")
+        self._program = program
+        self._head = head(version) + "frontend any\n  bind unix@any\n"
+
+    async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
+        """Returns HAProxy's reason for each bad snippet, and for the digest of each bad certificate.
+
+        Raises: ProxyError if HAProxy rejects even a configuration without them, OSError.
+        """
+        sections = {snippet: f"backend b{number}\n{snippet}" for number, snippet in enumerate(snippets)}
+        for pem in pems:
+            sections[pem.digest] = (
+                f"frontend f{pem.digest}\n  bind unix@{pem.digest} ssl crt {pem.digest}.pem\n"
+            )
+        if not sections:
+            return {}
+        try:
+            await asyncio.to_thread(self._prepare, pems)
+            return await self._find(sections)
+        finally:
+            for folder in (self._links, self._scratch):
+                await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+
+    def _prepare(self, pems: Collection[Pem]) -> None:
+        self._scratch.mkdir(mode=0o700, exist_ok=True)
+        for name, text in error_files().items():
+            write_private(self._scratch / name, text.encode())
+        for pem in pems:
+            write_private(self._scratch / f"{pem.digest}.pem", pem.content)
+        shutil.rmtree(self._links, ignore_errors=True)
+        self._links.mkdir(mode=0o700)
+        for file in {*self._scratch.iterdir(), self._scratch / "check.cfg"}:
+            (self._links / file.name).symlink_to(file)
+
+    async def _find(self, sections: Mapping[str, str]) -> dict[str, str]:
+        """Goes by the lines that HAProxy names, and halves the sections if it names none."""
+        rejected: dict[str, str] = {}
+        while (output := await self._complaints(sections)) is not None:
+            owners = [None] * (self._head.count("\n") + 1) + [
+                key for key, text in sections.items() for _ in range(text.count("\n"))
+            ]
+            named = {
+                owner: _reason(reason)
+                for line, reason in reversed(_ALERT.findall(output))
+                if int(line) < len(owners) and (owner := owners[int(line)]) is not None
+            }
+            if not named:
+                return rejected | await self._halve(sections, output)
+            rejected |= named
+            sections = {key: text for key, text in sections.items() if key not in named}
+        return rejected
+
+    async def _halve(self, sections: Mapping[str, str], output: str) -> dict[str, str]:
+        if (general := await self._complaints({})) is not None:
+            raise ProxyError(f"HAProxy cannot check a configuration: {_first_alert(general)}")
+        items = list(sections.items())
+        if len(items) <= 1:
+            return dict.fromkeys(sections, _reason(_first_alert(output)))
+        middle = len(items) // 2
+        return await self._find(dict(items[:middle])) | await self._find(dict(items[middle:]))
+
+    async def _complaints(self, sections: Mapping[str, str]) -> str | None:
+        """What HAProxy prints about a bad configuration, or None for a good one."""
+        text = self._head + "".join(sections.values())
+        await asyncio.to_thread(write_private, self._scratch / "check.cfg", text.encode())
+        process = await asyncio.create_subprocess_exec(
+            *self._program,
+            *("-c", "-C", self._links, "-f", "check.cfg"),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        try:
+            async with asyncio.timeout(_CHECK_SECONDS):
+                output, _ = await process.communicate()
+        except TimeoutError:
+            raise ProxyError(f"HAProxy has not checked a configuration within {_CHECK_SECONDS} s") from None
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        return output.decode(errors="replace") if process.returncode else None
+
+
+def _first_alert(output: str) -> str:
+    found = re.search(r"^\[ALERT\][^:]*: (.*)$", output, re.MULTILINE)
+    return found[1] if found else output.strip()[-300:] or "it has ended without a message"
+
+
+def _reason(alert: str) -> str:
+    """HAProxy's words, without the names that only its configuration has."""
+    if found := _PATTERN.search(alert):
+        return f"the pattern `{found[1][:100]}` is invalid: {found[2]}"
+    alert = re.sub(r"^'bind \S+'( in section '\w+')? : ", "", alert)
+    return re.sub(r"( from)?( PEM)?( file)? '[0-9a-f]{32}\.pem'", "", alert).rstrip(".")[:300]

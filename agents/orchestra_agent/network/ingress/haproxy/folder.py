@@ -1,0 +1,122 @@
+"""The folder from which HAProxy starts, also without an agent.
+
+Each state has a folder of its own, named by its stamp, and the link `current` leads to the newest. HAProxy
+enters it at its start, and so never reads a mix of two states.
+"""
+
+import os
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.log import get_logger
+from orchestra.base.system.portability import sync_data, sync_directory
+from orchestra_agent.network.ingress.haproxy.backends import RELEASED
+from orchestra_agent.network.ingress.haproxy.files import Version, files
+from orchestra_agent.network.ingress.haproxy.plan import Pem
+from orchestra_agent.network.ingress.haproxy.state import State
+
+log = get_logger("proxy")
+
+_STATE: Final = "state.json"
+_PREFIX: Final = "state-"
+
+
+def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
+    """Writes a file that only its owner and its group, which may be HAProxy's, can read. Raises: OSError."""
+    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o640)) as file:
+        file.write(content)
+        if durably:
+            file.flush()
+            sync_data(file.fileno())
+
+
+class Folder:
+    """Reads and writes states. All methods block."""
+
+    def __init__(self, path: Path, version: Version) -> None:
+        self.current = path / "current"
+        self._path = path
+        self._version = version
+        # What the current folder and that of the certificates have.
+        self._files: Mapping[str, str] = {}
+        self._pems: Mapping[str, str] = {}
+
+    def load(self) -> tuple[str, State, dict[str, Pem]] | None:
+        """Creates the folder, and returns the stamp, state and certificates that an earlier agent has left.
+
+        Returns None if there are none, or if this release would write other files. Raises: OSError.
+        """
+        self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name in ("certificates", "sockets"):
+            (self._path / name).mkdir(mode=0o750, exist_ok=True)
+        if not self.current.is_symlink():
+            return None
+        try:
+            stamp = os.readlink(self.current).removeprefix(_PREFIX)
+            state = State.load((self.current / _STATE).read_bytes())
+            expected = files(state, stamp, self._version)
+            if any((self.current / name).read_bytes() != _encoded(text) for name, text in expected.items()):
+                return None
+            pems = {file: Pem.of((self.current / file).read_bytes()) for file in state.pems}
+            if any(pem.digest != state.pems[file] for file, pem in pems.items()):
+                return None
+        except (OSError, ValueError, TypeError, KeyError, AttributeError) as error:
+            log.warning("the proxy's files are damaged, and will be written again", why=error)
+            return None
+        self._files = expected
+        self._pems = state.pems
+        return stamp, state, pems
+
+    def write(self, stamp: str, state: State, pems: Mapping[str, Pem]) -> None:
+        """Makes a state the current one, atomically and durably. Raises: OSError."""
+        new = self._path / (_PREFIX + stamp)
+        contents = files(state, stamp, self._version)
+        earlier_files = self._files
+        earlier_pems = self._pems
+        # After a failure nothing is known.
+        self._files = {}
+        self._pems = {}
+        shutil.rmtree(new, ignore_errors=True)
+        new.mkdir(mode=0o750)
+        try:
+            changed = [file for file, pem in pems.items() if earlier_pems.get(file) != pem.digest]
+            for file in changed:
+                write_private(new / "unfinished", pems[file].content, durably=True)
+                os.replace(new / "unfinished", new / file)
+            if changed:
+                sync_directory(self._path / "certificates")
+            for name, text in contents.items():
+                if earlier_files.get(name) == text:
+                    os.link(self.current / name, new / name)
+                else:
+                    write_private(new / name, _encoded(text), durably=True)
+            # If a power cut loses it, the next agent writes all files again.
+            write_private(new / _STATE, state.dump())
+            sync_directory(new)
+            previous = os.readlink(self.current) if self.current.is_symlink() else ""
+            os.symlink(new.name, new / "link")
+            os.replace(new / "link", self.current)
+        except OSError:
+            shutil.rmtree(new, ignore_errors=True)
+            raise
+        sync_directory(self._path)
+        self._files = contents
+        self._pems = state.pems
+        # A HAProxy that is starting may still read the previous state.
+        for name in os.listdir(self._path):
+            if name.startswith(_PREFIX) and name not in (new.name, previous):
+                shutil.rmtree(self._path / name)
+        self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
+        self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
+
+    def _keep_only(self, folder: str, names: set[str]) -> None:
+        for name in os.listdir(self._path / folder):
+            # HAProxy binds a socket under another name first.
+            if name not in names and not name.endswith((".tmp", ".bak")):
+                (self._path / folder / name).unlink(missing_ok=True)
+
+
+def _encoded(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")

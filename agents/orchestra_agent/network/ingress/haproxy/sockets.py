@@ -1,0 +1,220 @@
+"""Talks to a running HAProxy: to its newest worker and to its master.
+
+Source: HAProxy's management manual, 9.3 and 9.4.
+"""
+
+import asyncio
+import contextlib
+import os
+import re
+from collections.abc import AsyncIterator, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra_agent.network.ingress.haproxy.files import (
+    ADMIN_SOCKET,
+    MASTER_SOCKET,
+    OLD_WORKERS_MAX,
+    STAMP_KEY,
+    Version,
+)
+from orchestra_agent.network.ingress.haproxy.state import Change, Command
+
+_REPLY_SECONDS: Final = 10
+# A small machine needs that long for thousands of certificates.
+_RELOAD_SECONDS: Final = 120
+_PAUSE_SECONDS: Final = 0.01
+_REPLY_BYTES_MAX: Final = 64 << 20
+_COMMANDS_AT_ONCE: Final = 50
+_PROMPT: Final = b"\n> "
+
+
+class ProxyError(OrchestraError):
+    """HAProxy has not taken a change, for example because a port is in use. A later `apply` tries again."""
+
+
+class _Processes(NamedTuple):
+    reloads: int
+    newest: list[str]
+    # From the oldest on.
+    old: list[str]
+
+
+class Sockets:
+    """The sockets of the HAProxy that runs from a folder."""
+
+    def __init__(self, folder: Path, version: Version) -> None:
+        self._folder = folder / "sockets"
+        self._version = version
+
+    async def stamp(self) -> str | None:
+        """The stamp of what the newest worker holds, or None if none runs. Raises: ProxyError."""
+        try:
+            reply = await self._ask(ADMIN_SOCKET, f"get map routes.map {STAMP_KEY}", _REPLY_SECONDS)
+        except (FileNotFoundError, ConnectionError):
+            return None
+        if not reply:
+            return None
+        found = re.search(r'value="(\w+)"', reply)
+        return found[1] if found else ""
+
+    async def busy_endpoints(self) -> set[tuple[str, int]]:
+        """The servers to which the newest worker has a connection in use. Raises: ProxyError, OSError."""
+        return _busy(await self._ask(ADMIN_SOCKET, "show servers conn", _REPLY_SECONDS))
+
+    async def requests(self) -> dict[str, tuple[int, int]]:
+        """The open requests and all requests of the newest worker's backends. Raises: ProxyError, OSError."""
+        listed = await self._ask(ADMIN_SOCKET, "show stat -1 2 -1", _REPLY_SECONDS)
+        # The columns are the name, BACKEND, two of the queue, `scur`, its maximum and limit, and `stot`.
+        found = re.findall(r"^([^,\n]+),BACKEND,\d*,\d*,(\d+),\d*,\d*,(\d+),", listed, re.MULTILINE)
+        if not found:
+            raise ProxyError(f"HAProxy's statistics have no backend: {listed[:200]!r}")
+        return {name: (int(current), int(total)) for name, current, total in found}
+
+    async def old_workers(self) -> tuple[int, set[tuple[str, int]]]:
+        """The number of reloads, and the servers that old workers use. Raises: ProxyError, OSError."""
+        async with _answered_within(_REPLY_SECONDS):
+            processes = await self._processes()
+            listings = [await self._ask(MASTER_SOCKET, f"@!{pid} show servers conn") for pid in processes.old]
+        return processes.reloads, _busy("\n".join(listings))
+
+    async def change(self, change: Change, stamp: str) -> None:
+        """Runs the commands of a change. Meanwhile the worker has a stamp that no files have.
+
+        Raises: ProxyError, OSError.
+        """
+        async with self._connected(ADMIN_SOCKET) as streams:
+            # Before 2.6, `add server` is experimental.
+            modes = ["prompt", *(["experimental-mode on"] if self._version < (2, 6) else [])]
+            await _exchange(streams, modes)
+            await _run(streams, [Command(f"set map routes.map {STAMP_KEY} changing"), *change.preparing])
+            await _run(streams, change.switching)
+            last = list(change.clearing)
+            for front, lines in change.old_lines.items():
+                (listed,) = await _exchange(streams, [f"show ssl crt-list -n {front}.list"])
+                for file, number, names in re.findall(r"^(\S+):(\d+) (.*)$", listed, re.MULTILINE):
+                    if f"{file} {names}" in lines:
+                        last.append(Command(f"del ssl crt-list {front}.list {file}:{number}", "deleted"))
+            last += (Command(f"del ssl cert {file}", "deleted") for file in change.old_pems)
+            await _run(streams, last)
+            await _run(streams, [Command(f"set map routes.map {STAMP_KEY} {stamp}")])
+
+    async def reload(self) -> None:
+        """Replaces the newest worker, and returns once no other one routes requests. Raises: ProxyError."""
+        try:
+            async with asyncio.timeout(_RELOAD_SECONDS):
+                before = await self._processes()
+                with contextlib.suppress(ConnectionResetError, BrokenPipeError):
+                    await self._ask(MASTER_SOCKET, "reload")
+                while (after := await self._processes()).reloads == before.reloads:  # noqa: ASYNC110
+                    await asyncio.sleep(_PAUSE_SECONDS)
+                if after.newest in ([], before.newest):
+                    raise ProxyError("HAProxy has not taken the new configuration: its log says why")
+                for pid in before.newest:
+                    while "Stopping: 0" in await self._ask_master(f"@!{pid} show info"):  # noqa: ASYNC110
+                        await asyncio.sleep(_PAUSE_SECONDS)
+                if len(after.old) > OLD_WORKERS_MAX and self._version >= (2, 6):
+                    await self._end_surplus((await self._processes()).old)
+        except TimeoutError:
+            raise ProxyError(f"HAProxy has not reloaded within {_RELOAD_SECONDS} s") from None
+
+    async def _end_surplus(self, old: list[str]) -> None:
+        """Ends the old workers with the fewest requests and WebSockets, until few enough are left."""
+        streams = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
+        for pid in sorted(old, key=streams.__getitem__)[:-OLD_WORKERS_MAX]:
+            # The master's numbers of processes mean nothing outside its pod.
+            await self._ask(MASTER_SOCKET, f"expert-mode on; @!{pid} debug dev exit 0")
+
+    async def _processes(self) -> _Processes:
+        current, _, old = (await self._ask_master("show proc")).partition("# old workers")
+        # 2.4 has a column with relative numbers before that of the reloads.
+        master = re.search(r"^\d+ +master +(?:\d+ +(?=\d+ ))?(\d+)", current, re.MULTILINE)
+        if master is None:
+            raise ProxyError(f"HAProxy's list of its processes has no master: {current[:200]!r}")
+        return _Processes(int(master[1]), _workers(current), _workers(old))
+
+    async def _ask_master(self, command: str) -> str:
+        """Asks until the master answers. It takes no connections while it executes itself again."""
+        while True:
+            with contextlib.suppress(ConnectionError, FileNotFoundError):
+                if reply := await self._ask(MASTER_SOCKET, command):
+                    return reply
+            if await self.stamp() is None:
+                raise ProxyError("HAProxy has ended during a reload: its log says why")
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _ask(self, socket: str, command: str, seconds: float | None = None) -> str:
+        async with self._connected(socket) as (reader, writer), _answered_within(seconds):
+            writer.write(command.encode() + b"\n")
+            writer.write_eof()
+            return (await reader.read()).decode(errors="replace")
+
+    @contextlib.asynccontextmanager
+    async def _connected(self, socket: str) -> AsyncIterator["_Streams"]:
+        with short_path(self._folder, socket.rpartition("/")[2]) as path:
+            reader, writer = await asyncio.open_unix_connection(path, limit=_REPLY_BYTES_MAX)
+        try:
+            yield reader, writer
+        finally:
+            writer.transport.abort()
+
+
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@contextlib.contextmanager
+def short_path(folder: Path, name: str) -> Iterator[str]:
+    """A path to a socket in a folder, within the 107 bytes that such a path may have. Raises: OSError."""
+    opened = os.open(folder, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield f"/proc/self/fd/{opened}/{name}"
+    finally:
+        os.close(opened)
+
+
+def _busy(listed: str) -> set[tuple[str, int]]:
+    """The servers in a reply to `show servers conn` that have a connection in use."""
+    # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
+    found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
+    return {(address, int(port)) for address, port in found}
+
+
+def _workers(listing: str) -> list[str]:
+    """The workers in a part of `show proc`, from the oldest on."""
+    found = re.findall(r"^(\d+) +worker +(?:\[was: \d+\] +)?(\d+)", listing, re.MULTILINE)
+    return [pid for pid, _ in sorted(found, key=lambda each: -int(each[1]))]
+
+
+@contextlib.asynccontextmanager
+async def _answered_within(seconds: float | None) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        raise ProxyError(f"HAProxy has not answered within {seconds} s") from None
+
+
+async def _exchange(streams: _Streams, commands: Sequence[str]) -> list[str]:
+    reader, writer = streams
+    writer.write("".join(f"{command}\n" for command in commands).encode(errors="surrogateescape"))
+    replies = []
+    try:
+        for _ in commands:
+            async with _answered_within(_REPLY_SECONDS):
+                replies.append((await reader.readuntil(_PROMPT))[: -len(_PROMPT)].decode(errors="replace"))
+    except asyncio.IncompleteReadError:
+        raise ProxyError("HAProxy has closed its socket") from None
+    # Each line of a payload is prompted for with a plus.
+    return [reply.lstrip("+ \n").rstrip() for reply in replies]
+
+
+async def _run(streams: _Streams, commands: Sequence[Command]) -> None:
+    for start in range(0, len(commands), _COMMANDS_AT_ONCE):
+        some = commands[start : start + _COMMANDS_AT_ONCE]
+        for command, reply in zip(some, await _exchange(streams, [each.text for each in some]), strict=True):
+            if command.success not in reply if command.success else reply:
+                # The payload may be a key.
+                raise ProxyError(
+                    f"HAProxy has refused `{command.text.partition(' <<')[0][:200]}`: {reply[:300]}"
+                )

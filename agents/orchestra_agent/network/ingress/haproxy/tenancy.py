@@ -1,0 +1,83 @@
+"""Keeps one namespace's wildcard away from the hosts of another namespace's Ingresses. Pure.
+
+The proxy searches a request's hosts from the most specific one, both for a rule and for a certificate. All
+namespaces share the nodes' ports, so a wildcard would otherwise get the requests that another namespace's
+host does not match, and would supply that host's certificate. `plan.py` and `certificates.py` call this.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.ingress.haproxy.desired import HostKey
+
+# Only administrators write there, so its wildcards may serve the hosts of every namespace.
+ADMIN_NAMESPACE: Final = "kube-system"
+
+
+def wildcards_over(name: str) -> Iterator[tuple[str, bool]]:
+    """Yields the name and `one_label` of each wildcard host that matches a name, the most specific first."""
+    labels = name.split(".")
+    for cut in range(1, len(labels)):
+        wildcard = ".".join(("*", *labels[cut:]))
+        if cut == 1:
+            yield wildcard, True
+        yield wildcard, False
+
+
+def _namespace_of(rule: routes.Rule) -> str:
+    return rule.source.partition("/")[2].partition("/")[0]
+
+
+def trusted_namespaces(host: routes.Host) -> set[str] | None:
+    """Returns the namespaces whose wildcards may serve a host that only Ingresses have rules for.
+
+    For any other host it returns None: the Gateway API says itself which namespaces share a listener.
+    """
+    namespaces = set()
+    for rule in host.rules:
+        kind = rule.source.partition("/")[0]
+        if kind.endswith("Route"):
+            return None
+        if kind == "Ingress":
+            namespaces.add(_namespace_of(rule))
+    return namespaces | {ADMIN_NAMESPACE} if namespaces else None
+
+
+def _matches_everything(rule: routes.Rule) -> bool:
+    has_conditions = rule.method or rule.headers or rule.query_parameters
+    return rule.path.type == routes.Match.PREFIX and not rule.path.value and not has_conditions
+
+
+def isolated(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, routes.Host]:
+    """Returns the hosts, with an end of the search in each one that lies below another namespace's wildcard.
+
+    As in ingress-nginx, the requests that such a host does not match go to the default backend.
+    """
+    wildcards = {
+        key: set(map(_namespace_of, host.rules))
+        for key, host in hosts.items()
+        if host.name.startswith("*.") and host.rules
+    }
+    if not wildcards:
+        return hosts
+    default_rules = {
+        host.front: next(filter(_matches_everything, host.rules), None)
+        for host in hosts.values()
+        if not host.name
+    }
+    result = dict(hosts)
+    for key, host in hosts.items():
+        if host.name.startswith("*.") or host.ends_search:
+            continue
+        above = [wildcards.get((host.front, *each), set()) for each in wildcards_over(host.name)]
+        if not any(above) or any(map(_matches_everything, host.rules)):
+            continue
+        trusted = trusted_namespaces(host)
+        if trusted is not None and not all(namespaces <= trusted for namespaces in above):
+            closed = result[key] = routes.Host()
+            closed.CopyFrom(host)
+            closed.ends_search = True
+            if (default_rule := default_rules.get(host.front)) is not None:
+                closed.rules.append(default_rule)
+    return result

@@ -1,0 +1,45 @@
+"""Finds the interface on which neighbours ask for an address."""
+
+from ipaddress import ip_address
+from typing import Self
+
+from orchestra.base.records import dataclass
+from orchestra_agent.network.kernel import rtnetlink
+from orchestra_agent.network.kernel.ip import Ip, Range
+from orchestra_agent.network.kernel.rtnetlink import Link
+
+
+@dataclass(frozen=True, slots=True)
+class Interfaces:
+    """A snapshot of the Ethernet networks that the machine is on."""
+
+    # Each network with its interface, the best match first.
+    networks: tuple[tuple[Range, Link], ...] = ()
+    # The machine's own addresses in these networks.
+    own: frozenset[Ip] = frozenset()
+
+    @classmethod
+    def read(cls) -> Self:
+        """Reads the current state from the kernel. Raises: OSError."""
+        with rtnetlink.Rtnetlink() as kernel:
+            links = {link.number: link for link in kernel.links() if link.is_ethernet}
+            routes = [route for route in kernel.routes() if not route.to.is_link_local]
+        networks = tuple(
+            (route.to, links[route.link])
+            for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))
+            if (route.kind, route.table, route.via) == (rtnetlink.UNICAST, rtnetlink.MAIN_TABLE, None)
+            if route.link in links and route.to.prefixlen and route.protocol != rtnetlink.OUR_PROTOCOL
+        )
+        local = (route.to.network_address for route in routes if route.kind == rtnetlink.LOCAL)
+        return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))
+
+    def link_for(self, address: bytes) -> Link | str:
+        """Returns the interface for a packed address, or a sentence that says why there is none."""
+        ip = ip_address(address)
+        if ip in self.own:
+            return "it is the machine's own address. Take it out of --load-balancer-pool"
+        for network, link in self.networks:
+            if ip in network:
+                return link
+        names = ", ".join(str(network) for network, _ in self.networks[:8]) or "none"
+        return f"it is in none of the machine's Ethernet networks ({names}). Check --load-balancer-pool"

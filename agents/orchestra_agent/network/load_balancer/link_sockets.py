@@ -1,0 +1,144 @@
+"""Sends and receives the election's frames, ARP and NDP on one interface.
+
+It uses packet sockets, so no IP firewall is in the way. Source: packet(7).
+"""
+
+import errno
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import ExitStack
+from typing import Final
+
+from orchestra_agent.network.kernel.netlink import Netlink, attributes
+from orchestra_agent.network.kernel.rtnetlink import Link
+from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
+from orchestra_agent.network.load_balancer import advertisements as packets
+from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, without
+from orchestra_agent.network.load_balancer.election import CALL, Advertisement
+
+# One call reads at most this many frames from a socket, so that a flood does not delay the next
+# advertisement.
+_READS_MAX: Final = 16
+_FRAME_BYTES: Final = 1500
+# These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
+# again later, and the announcer follows changes of interfaces.
+_PASSING: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
+_RTM_GETSTATS = 94
+_IFLA_STATS_LINK_64 = 1
+_ONLY_SOLICITATIONS: Final = (
+    (LOAD_BYTE, 0, 0, 6),
+    (JUMP_IF_EQUAL, 0, 3, packets.ICMPV6),
+    (LOAD_BYTE, 0, 0, 40),
+    (JUMP_IF_EQUAL, 0, 1, packets.SOLICITATION),
+    (RETURN, 0, 0, _FRAME_BYTES),
+    (RETURN, 0, 0, 0),
+)
+
+
+class LinkSockets:
+    """The sockets that a speaker uses on one link. No method blocks, and all raise OSError."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        with ExitStack() as stack:
+            self._peers = _open(stack, link.name, packets.ADVERTISEMENT)
+            # A machine does not receive its own frames: its other agents get a copy over loopback.
+            self._siblings = _open(stack, "lo", packets.ADVERTISEMENT)
+            self._questions = {kind: _open(stack, link.name, kind) for kind in (packets.ARP, packets.IPV6)}
+            self._netlink = stack.enter_context(Netlink())
+            self._stack = stack.pop_all()
+        # The sockets that the caller must poll for input.
+        self.readers = (self._peers, self._siblings, *self._questions.values())
+        self._link_tag = link.number.to_bytes(4)
+        # A socket for each block, because the kernel limits the groups of one socket.
+        self._members: dict[bytes, socket.socket] = {}
+        self._joined: Blocks = {}
+
+    def advertise(self, advertisement: Advertisement) -> None:
+        """Sends an advertisement to every agent on the link."""
+        for payload in packets.encode_advertisement(advertisement):
+            self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, payload))
+            if advertisement.blocks != CALL:
+                self.send(
+                    packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, self._link_tag + payload), "lo"
+                )
+
+    def send(self, frame: packets.Frame, device: str = "") -> None:
+        """Sends a frame, which may get lost."""
+        try:
+            self._peers.sendto(frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.to))
+        except OSError as error:
+            if error.errno not in _PASSING:
+                raise
+
+    def advertisements(self) -> Iterator[tuple[Advertisement, bool]]:
+        """Yields a bounded number of the waiting advertisements, each with whether a sibling sent it."""
+        for reader, device, tag in (
+            (self._peers, self._link.name, b""),
+            (self._siblings, "lo", self._link_tag),
+        ):
+            for payload, _ in _read(reader, device):
+                if payload.startswith(tag) and (found := packets.decode_advertisement(payload[len(tag) :])):
+                    yield found, reader is self._siblings
+
+    def questions(self) -> Iterator[packets.Question]:
+        """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
+        for kind, reader in self._questions.items():
+            for payload, mac in _read(reader, self._link.name):
+                if found := packets.decode_question(kind, payload, mac):
+                    yield found
+
+    def packets_received(self) -> int:
+        """Returns how many packets the interface has received, from the kernel's counter."""
+        request = struct.pack("=4xII", self._link.number, 1 << _IFLA_STATS_LINK_64 - 1)
+        counters = attributes(self._netlink.ask(_RTM_GETSTATS, request)[0], len(request))
+        return int(struct.unpack_from("=Q", counters[_IFLA_STATS_LINK_64])[0])
+
+    def listen_for(self, addresses: Blocks) -> None:
+        """Joins the multicast groups in which neighbours ask for these IPv6 addresses, and leaves the others.
+
+        Switches and the network card then pass on the solicitations for just these addresses.
+        """
+        wanted = {prefix: bits for prefix, bits in addresses.items() if len(prefix) == 15}
+        for prefix in wanted.keys() - self._members.keys():
+            self._members[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+        for option, changed in (
+            (socket.IPV6_LEAVE_GROUP, without(self._joined, wanted)),
+            (socket.IPV6_JOIN_GROUP, without(wanted, self._joined)),
+        ):
+            for address in addresses_in(changed):
+                request = packets.solicited_node_group(address) + struct.pack("=I", self._link.number)
+                self._members[address[:-1]].setsockopt(socket.IPPROTO_IPV6, option, request)
+        for prefix in self._members.keys() - wanted.keys():
+            self._members.pop(prefix).close()
+        self._joined = wanted
+
+    def close(self) -> None:
+        """Closes all sockets. The kernel takes some milliseconds for each."""
+        for member in self._members.values():
+            member.close()
+        self._stack.close()
+
+
+def _open(stack: ExitStack, device: str, ether_type: int) -> socket.socket:
+    made = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
+    made.setblocking(False)
+    if ether_type == packets.IPV6:
+        attach_filter(made, _ONLY_SOLICITATIONS)
+    made.bind((device, ether_type))
+    return made
+
+
+def _read(reader: socket.socket, device: str) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the payload and the sender's hardware address of each waiting frame, up to _READS_MAX."""
+    for _ in range(_READS_MAX):
+        try:
+            payload, (arrived_at, _, kind, _, mac) = reader.recvfrom(_FRAME_BYTES)
+        except OSError as error:
+            if error.errno in _PASSING:
+                return
+            raise
+        # The socket also gets the frames of VLANs on this interface, and those for other machines.
+        if arrived_at == device and kind != socket.PACKET_OTHERHOST:
+            yield payload, mac

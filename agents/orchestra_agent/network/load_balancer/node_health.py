@@ -1,0 +1,46 @@
+"""The pages of kube-proxy's two ports, which say whether this node serves Services. Pure.
+
+A cloud's load balancer probes `/healthz` on port 10256 to choose the nodes that get connections.
+`network/load_balancer/health_ports.py` listens, and loads this module with the first request.
+
+Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
+"""
+
+import json
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Final
+
+from orchestra_agent.network.load_balancer.health_ports import ServiceHealth
+from orchestra_agent.network.load_balancer.health_responder import Reply
+
+_TEXT: Final = "text/plain; charset=utf-8"
+_NOT_FOUND: Final = Reply(HTTPStatus.NOT_FOUND, "404 page not found\n", _TEXT)
+
+
+def health_page(path: str, health: ServiceHealth, now: float) -> Reply:
+    """Answers on the health port. `/healthz` also fails on a node that is about to be deleted."""
+    if path not in ("/healthz", "/livez"):
+        return _NOT_FOUND
+    state = {"lastUpdated": _time(health.failing_since or now), "healthy": health.is_healthy}
+    body = {
+        **state,
+        "currentTime": _time(now),
+        "status": {f"IPv{version}": state for version in health.ip_versions},
+    }
+    passes = health.is_healthy
+    if path == "/healthz":
+        body["nodeEligible"] = not health.is_leaving
+        passes = passes and not health.is_leaving
+    return Reply(HTTPStatus.OK if passes else HTTPStatus.SERVICE_UNAVAILABLE, json.dumps(body))
+
+
+def status_page(path: str, health: ServiceHealth) -> Reply:
+    """Answers on the status port, where `/healthz` says only that the process runs."""
+    if path == "/proxyMode":
+        return Reply(HTTPStatus.OK, health.mode, _TEXT)
+    return Reply(HTTPStatus.OK, "ok", _TEXT) if path == "/healthz" else _NOT_FOUND
+
+
+def _time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).isoformat().replace("+00:00", "Z")

@@ -1,0 +1,84 @@
+"""Serves spec.healthCheckNodePort: tells a load balancer outside the cluster whether to send clients here.
+
+Source: Kubernetes, pkg/proxy/healthcheck/service_health.go.
+"""
+
+import asyncio
+import json
+import random
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+
+from orchestra.pb import core
+from orchestra_agent.network.load_balancer.candidates import local_endpoints, weight
+from orchestra_agent.network.load_balancer.health_responder import Reply, Responder
+from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
+
+
+class HealthChecks:
+    """Answers HTTP requests on each Service's health check port with the number of its endpoints here.
+
+    `on_port` is called with a Service, its port and the reason when the port cannot be listened on, and with
+    "" as the reason once it can. `is_healthy` says whether the node's rules follow the Services.
+    """
+
+    def __init__(
+        self,
+        catalog: ServiceCatalog,
+        node: str,
+        on_port: Callable[[Key, int, str], None],
+        is_healthy: Callable[[], bool],
+    ) -> None:
+        self._catalog = catalog
+        self._node = node
+        self._on_port = on_port
+        self._is_healthy = is_healthy
+        self.ports: dict[Key, int] = {}
+        self._keys: dict[Place, Key] = {}
+        self._changed = False
+        self._responder = Responder()
+        self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
+
+    def set(self, key: Key, service: core.Service | None) -> None:
+        """Notes a Service's health check port, or that it has none. The next `sync` acts on it."""
+        port = service.spec.healthCheckNodePort if service is not None else 0
+        self._changed |= self.ports.pop(key, 0) != port
+        if port:
+            self.ports[key] = port
+
+    async def sync(self, address: str) -> None:
+        """Listens on the ports at the node's address."""
+        await self._listeners.move(address)
+        if self._changed:
+            self._keys = {Place(port): key for key, port in self.ports.items()}
+            self._changed = False
+            await self._listeners.listen(self._keys)
+
+    async def close(self) -> None:
+        """Closes the ports and their connections."""
+        self._responder.close()
+        await self._listeners.close()
+
+    def _report(self, place: Place, why: str) -> None:
+        if place in self._keys:
+            self._on_port(self._keys[place], place.port, why)
+
+    def _accept(self, place: Place) -> asyncio.Protocol:
+        return self._responder.accept(partial(self._reply, self._keys.get(place, ("", ""))))
+
+    def _reply(self, key: Key, path: str) -> Reply:
+        """Every path gets the same answer."""
+        exists = self._catalog.service(key) is not None
+        slices = self._catalog.slices(key) if exists else ()
+        share = weight(slices, self._node)
+        is_healthy = self._is_healthy()
+        body = {
+            "service": {"namespace": key[0], "name": key[1]},
+            "localEndpoints": local_endpoints(slices, self._node),
+            "serviceProxyHealthy": is_healthy,
+        }
+        status = HTTPStatus.OK if share and is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
+        return Reply(status, json.dumps(body), headers=(("X-Load-Balancing-Endpoint-Weight", str(share)),))

@@ -1,0 +1,176 @@
+"""Proxies UDP for Services.
+
+Each client gets a flow: a socket of its own towards one endpoint, at which that endpoint's answers arrive.
+"""
+
+import asyncio
+import socket
+from collections import OrderedDict
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from orchestra.base.log import get_logger
+from orchestra_agent.network.kernel.sockets import datagram_socket
+from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.userspace_proxy.balancer import Balancer
+
+log = get_logger("agent.proxy")
+
+FLOWS_MAX: Final = 1024
+# Source: RFC 4787, REQ-5.
+_IDLE_S: Final = 120.0
+_DATAGRAM_BYTES: Final = 65_535
+# With this option a socket that is not connected hears of refusals too. Source: ip(7).
+_IP_RECVERR: Final = 11
+
+# Sends one datagram to an endpoint, and returns its flow, or None if there is no endpoint.
+Send = Callable[[], "_Flow | None"]
+
+
+class Flows:
+    """Tracks the flows of all ports. It ends idle ones, and the least recently used if there are too many."""
+
+    def __init__(self) -> None:
+        self._used: OrderedDict[_Flow, float] = OrderedDict()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def touch(self, flow: "_Flow") -> None:
+        """Records that a flow has just carried a datagram."""
+        self._used[flow] = flow.balancer.used_at = asyncio.get_running_loop().time()
+        self._used.move_to_end(flow)
+        if len(self._used) > FLOWS_MAX:
+            next(iter(self._used)).close()
+        if self._timer is None:
+            self._expire()
+
+    def forget(self, flow: "_Flow") -> None:
+        """Stops tracking a flow that has ended."""
+        self._used.pop(flow, None)
+
+    def _expire(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = None
+        while self._used:
+            oldest, used_at = next(iter(self._used.items()))
+            if used_at + _IDLE_S > loop.time():
+                self._timer = loop.call_at(used_at + _IDLE_S + 1, self._expire)
+                return
+            oldest.close()
+
+
+class DatagramPort:
+    """Serves a bound UDP socket until `close`. A datagram is lost if a buffer is full.
+
+    `hold` is offered each datagram for a Service that wakes, with its size, and returns whether it takes it.
+    """
+
+    def __init__(
+        self,
+        bound: socket.socket,
+        balancer: Callable[[], Balancer | None],
+        flows: Flows,
+        hold: Callable[[Balancer, int, Send], bool],
+    ) -> None:
+        self.socket = bound
+        self.flows = flows
+        self.clients: dict[Any, _Flow] = {}
+        self._balancer = balancer
+        self._hold = hold
+        asyncio.get_running_loop().add_reader(bound.fileno(), self._read)
+
+    def _read(self) -> None:
+        try:
+            data, client = self.socket.recvfrom(_DATAGRAM_BYTES)
+        except OSError as error:
+            log.debug("a datagram is lost", why=error)
+            return
+        balancer = self._balancer()
+        if not (
+            balancer and balancer.gate and self._hold(balancer, len(data), partial(self._send, data, client))
+        ):
+            self._send(data, client)
+
+    def _send(self, data: bytes, client: Any) -> "_Flow | None":
+        try:
+            flow = self._flow_of(client) if self.socket.fileno() >= 0 else None
+        except OSError as error:
+            log.debug("a datagram is lost", why=error)
+            return None
+        if flow is not None:
+            flow.send(data)
+        return flow
+
+    def _flow_of(self, client: Any) -> "_Flow | None":
+        balancer = self._balancer()
+        flow = self.clients.get(client)
+        if balancer is None:
+            return None
+        if flow is not None:
+            if flow.endpoint in balancer.route.addresses:
+                return flow
+            # The flow to an endpoint that has left is closed only now, at the client's next datagram, so that
+            # the endpoint's last answer could still arrive.
+            flow.close()
+        endpoint = balancer.choose(client[0], set(), asyncio.get_running_loop().time())
+        return None if endpoint is None else _Flow(self, client, balancer, endpoint)
+
+    def close(self) -> None:
+        """Closes the socket and its flows."""
+        for flow in list(self.clients.values()):
+            flow.close()
+        if self.socket.fileno() >= 0:
+            asyncio.get_running_loop().remove_reader(self.socket.fileno())
+            self.socket.close()
+
+
+class _Flow:
+    def __init__(self, port: DatagramPort, client: Any, balancer: Balancer, endpoint: Address) -> None:
+        if endpoint.host.startswith("127."):
+            # A program that listens on 0.0.0.0 answers from 127.0.0.1, which a connected socket would refuse.
+            self._socket = datagram_socket("127.0.0.1", 0)
+            self._socket.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
+        else:
+            self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True)
+        self.endpoint = endpoint
+        # Whether the flow has ended because nothing listens at the endpoint.
+        self.is_refused = False
+        self._port = port
+        self._client = client
+        self.balancer = balancer
+        port.clients[client] = self
+        balancer.connecting(endpoint)
+        # The flow counts as answered at once. Many protocols never answer, and a pod that stops must not wait
+        # for that.
+        balancer.answered(endpoint)
+        asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
+
+    def send(self, data: bytes) -> None:
+        self._port.flows.touch(self)
+        try:
+            self._socket.sendto(data, (self.endpoint.host, self.endpoint.port))
+        except OSError as error:
+            self._lost(error)
+
+    def _read(self) -> None:
+        try:
+            data, sender = self._socket.recvfrom(_DATAGRAM_BYTES)
+            if sender[1] == self.endpoint.port:
+                self._port.flows.touch(self)
+                self._port.socket.sendto(data, self._client)
+        except OSError as error:
+            self._lost(error)
+
+    def _lost(self, error: OSError) -> None:
+        log.debug("a datagram is lost", why=error)
+        if not isinstance(error, BlockingIOError):
+            self.is_refused = isinstance(error, ConnectionRefusedError)
+            # The client's next datagram may find a better endpoint.
+            self.close()
+
+    def close(self) -> None:
+        del self._port.clients[self._client]
+        self._port.flows.forget(self)
+        self.balancer.disconnected(self.endpoint)
+        asyncio.get_running_loop().remove_reader(self._socket.fileno())
+        self._socket.close()

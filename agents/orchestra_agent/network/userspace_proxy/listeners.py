@@ -1,0 +1,147 @@
+"""Listens on the proxy's ports, and keeps trying those that another program has."""
+
+import asyncio
+import errno
+import math
+import random
+import socket
+from collections.abc import Callable, Collection
+from functools import partial
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.log import get_logger
+from orchestra_agent.network.kernel.netstat import program_on_port
+from orchestra_agent.network.kernel.sockets import BACKLOG, OwnSockets, SocketProvider, datagram_socket
+from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
+from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort
+
+log = get_logger("agent.proxy")
+
+
+class NodePortListeners:
+    """The listening sockets of the proxy.
+
+    `accept` makes the protocol for a TCP connection to a port, and `receive` serves the socket of a UDP port.
+    `on_port` is called with a port that cannot be listened on and the reason, and with "" as the reason once
+    it can.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        accept: Callable[[Place], asyncio.Protocol],
+        on_port: Callable[[Place, str], None],
+        rng: random.Random,
+        receive: Callable[[Place, socket.socket], DatagramPort] | None = None,
+    ) -> None:
+        self._address = address
+        self._accept = accept
+        self._receive = receive
+        self._on_port = on_port
+        self.sockets: SocketProvider = OwnSockets()
+        self._wanted: set[Place] = set()
+        self._servers: dict[Place, asyncio.Server | DatagramPort] = {}
+        # The places that the provider was last told to keep.
+        self._kept: list[tuple[str, int]] | None = None
+        # The ports that other programs have, each with the loop time of its last report.
+        self._reported: dict[Place, float] = {}
+        self._backoff = Backoff(200, 10_000, rng=rng)
+        self._retry: asyncio.TimerHandle | None = None
+        self._retry_task: asyncio.Task[None] | None = None
+        self._closed = False
+        # Two updates at once would find each other's ports taken.
+        self._updating = asyncio.Lock()
+
+    @property
+    def ports(self) -> list[int]:
+        """The ports that are listened on."""
+        return sorted(place.port for place in self._servers)
+
+    async def listen(self, ports: Collection[Place]) -> None:
+        """Listens on these ports and no others."""
+        self._wanted = set(ports)
+        await self._listen()
+
+    async def move(self, address: str) -> None:
+        """Listens at another address. Connections to the old one stay open while they can."""
+        async with self._updating:
+            if address == self._address:
+                return
+            self._address = address
+            for place in [place for place in self._servers if not place.host]:
+                self._servers.pop(place).close()
+            if self._wanted:
+                await self._update()
+
+    async def _listen(self) -> None:
+        async with self._updating:
+            await self._update()
+
+    async def _update(self) -> None:
+        for port in set(self._servers) - self._wanted:
+            self._servers.pop(port).close()
+        self._reported = {port: at for port, at in self._reported.items() if port in self._wanted}
+        places = sorted((host or self._address, port) for port, kind, host in self._wanted if kind == "TCP")
+        if places != self._kept:
+            # This also closes sockets that an earlier agent had, for Services that are gone.
+            await self.sockets.close_others(places)
+            self._kept = places
+        failed = False
+        for port in sorted(self._wanted - set(self._servers)):
+            try:
+                self._servers[port] = await self._open(port)
+            except OSError as error:
+                failed = True
+                await self._report(port, error)
+            else:
+                if self._reported.pop(port, None) is not None:
+                    self._on_port(port, "")
+        if failed and self._retry is None and not self._closed:
+            wait_s = self._backoff.next_ms() / 1000
+            self._retry = asyncio.get_running_loop().call_later(wait_s, self._listen_again)
+        elif not failed:
+            self._backoff.reset()
+
+    async def _open(self, place: Place) -> asyncio.Server | DatagramPort:
+        host = place.host or self._address
+        if place.protocol == "UDP" and self._receive is not None:
+            return self._receive(place, datagram_socket(host, place.port))
+        made = await self.sockets.listen(host, place.port)
+        accept = partial(self._accept, place)
+        return await asyncio.get_running_loop().create_server(accept, sock=made, backlog=BACKLOG)
+
+    def _listen_again(self) -> None:
+        self._retry = None
+        self._retry_task = asyncio.get_running_loop().create_task(self._listen())
+
+    async def _report(self, place: Place, error: OSError) -> None:
+        now = asyncio.get_running_loop().time()
+        if now - self._reported.get(place, -math.inf) < REPORT_AGAIN_S:
+            return
+        self._reported[place] = now
+        host = place.host or self._address
+        why = error.strerror or str(error)
+        if error.errno == errno.EADDRINUSE:
+            program = await asyncio.to_thread(program_on_port, host, place.port, place.protocol)
+            why = f"{program or 'another program'} listens there"
+        log.warning("cannot listen on a node port", address=host, port=place.port, why=why)
+        self._on_port(place, why)
+
+    def stop_accepting(self) -> None:
+        """Accepts no more connections. `close` follows."""
+        for server in self._servers.values():
+            server.close()
+
+    async def close(self) -> None:
+        """Returns when the sockets are closed, and every connection has ended."""
+        self._closed = True
+        if self._retry is not None:
+            self._retry.cancel()
+        if self._retry_task is not None:
+            self._retry_task.cancel()
+        self.stop_accepting()
+        for server in self._servers.values():
+            if not isinstance(server, DatagramPort):
+                await server.wait_closed()
+        self._servers.clear()

@@ -1,0 +1,88 @@
+"""Endpoints that have just refused a connection, or did not answer. The proxy chooses them last.
+
+Each is dialled in the background until it accepts, so that no client has to try. This works without a master,
+too, when nobody removes dead endpoints from the EndpointSlices.
+"""
+
+import asyncio
+import errno
+import random
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra_agent.network.kernel.sockets import connect
+from orchestra_agent.network.services.endpoints import Address
+
+# Errors of a machine that does not answer, rather than a program on it.
+UNREACHABLE: Final = (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH)
+_ENDPOINTS_MAX: Final = 256
+_PROBE_MS_MIN: Final = 400
+_PROBE_MS_MAX: Final = 10_000
+_PROBE_TIMEOUT_S: Final = 1.0
+
+
+class UnhealthyEndpoints:
+    """The set of unhealthy endpoints. `endpoints` returns all endpoints that the proxy routes to.
+
+    Bound: 256 endpoints, each dialled every 10 s after some quicker tries.
+    """
+
+    def __init__(self, endpoints: Callable[[], Iterable[Address]], rng: random.Random) -> None:
+        self._endpoints = endpoints
+        self._rng = rng
+        self._probes: dict[Address, asyncio.Task[None]] = {}
+        self._closed = False
+
+    def __contains__(self, address: object) -> bool:
+        return address in self._probes
+
+    def __bool__(self) -> bool:
+        return bool(self._probes)
+
+    def add(self, address: Address, *, unreachable: bool) -> None:
+        """Notes an endpoint that did not accept a connection.
+
+        `unreachable` says that it did not even refuse it. Its machine may then be down, so the other
+        endpoints there are unhealthy too until they answer a probe, which is sent at once.
+        """
+        if address in self._probes:
+            return
+        self._start(address, at_once=False)
+        if unreachable:
+            for other in [a for a in self._endpoints() if a.host == address.host]:
+                self._start(other, at_once=True)
+
+    def _start(self, address: Address, *, at_once: bool) -> None:
+        if address not in self._probes and not self._closed and len(self._probes) < _ENDPOINTS_MAX:
+            probe = asyncio.get_running_loop().create_task(self._probe(address, at_once))
+            self._probes[address] = probe
+            probe.add_done_callback(lambda _: self._probes.pop(address, None))
+
+    async def _probe(self, address: Address, at_once: bool) -> None:
+        """Returns once the endpoint accepts a connection, or is removed."""
+        backoff = Backoff(_PROBE_MS_MIN, _PROBE_MS_MAX, rng=self._rng)
+        if at_once and await _accepts(address):
+            return
+        while True:
+            await asyncio.sleep(backoff.next_ms() / 1000)
+            if address not in self._endpoints() or await _accepts(address):
+                return
+
+    async def close(self) -> None:
+        """Ends the probes."""
+        self._closed = True
+        probes = list(self._probes.values())
+        for probe in probes:
+            probe.cancel()
+        await asyncio.gather(*probes, return_exceptions=True)
+
+
+async def _accepts(address: Address) -> bool:
+    try:
+        async with asyncio.timeout(_PROBE_TIMEOUT_S):
+            transport = await connect(asyncio.Protocol, address.host, address.port)
+    except (OSError, ValueError, OverflowError):
+        return False
+    transport.abort()
+    return True

@@ -1,0 +1,125 @@
+"""Graceful node shutdown: detects it, moves pods to other nodes, and stops the rest, critical pods last.
+
+An agent receives the same signal when it is restarted and when its machine shuts down. Only the init system
+knows which it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from orchestra.base.log import get_logger
+from orchestra.objects.pods.critical import is_critical
+from orchestra.objects.pods.static_pods import is_static
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
+
+log = get_logger("agent")
+
+# Source: sd_booted(3).
+_SYSTEMD: Final = Path("/run/systemd/system")
+# Source: openrc(8); OpenRC writes the new runlevel there before it stops services.
+_OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"))
+_COMMAND_TIMEOUT_S: Final = 3.0
+_COPY_POLL_S: Final = 0.1
+# A master that moves pods has begun by then. Masters of version 0.3 do not, nor those with only one node.
+_MOVE_STARTS_S: Final = 2.0
+# The leading master may shut down with this machine. Another one leads and has begun by then.
+_NEW_LEADER_MOVE_STARTS_S: Final = 6.0
+
+
+async def is_shutting_down(systemd: Path = _SYSTEMD, openrc: tuple[Path, ...] = _OPENRC) -> bool:
+    """Whether the init system is shutting the machine down or rebooting it."""
+    if systemd.exists():
+        # Source: systemctl(1), is-system-running: "stopping: the manager is shutting down".
+        return await _output("systemctl", "is-system-running") == ["stopping"]
+    for level in openrc:
+        with contextlib.suppress(OSError):
+            return level.read_text().strip() == "shutdown"
+    # Prints the previous and the current runlevel. Source: runlevel(8); 0 halts and 6 reboots.
+    return (await _output("runlevel"))[1:] in (["0"], ["6"])
+
+
+async def _output(*command: str) -> list[str]:
+    """The words that a command prints; none if it does not exist or takes too long."""
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.DEVNULL,
+        )
+    except OSError:
+        return []
+    try:
+        async with asyncio.timeout(_COMMAND_TIMEOUT_S):
+            output, _ = await process.communicate()
+    except TimeoutError:
+        log.warning("the init system does not say whether the machine shuts down", command=" ".join(command))
+        process.kill()
+        await process.wait()
+        return []
+    return output.decode(errors="replace").split()
+
+
+def _is_movable(worker: PodWorker) -> bool:
+    return not is_static(worker.pod)
+
+
+def _has_begun(registry: PodRegistry) -> bool:
+    """Whether the master has deleted a pod here, to replace it elsewhere."""
+    return any(worker.state.deleted for worker in registry)
+
+
+async def move_pods(
+    session: MasterSession, registry: PodRegistry, seconds: float, critical_seconds: float
+) -> bool:
+    """Has the master move the pods to other nodes. Returns whether it does. Bound: `seconds`.
+
+    critical_seconds: the part of `seconds` that is kept for critical pods, which stop last.
+    """
+    if not session.connected or not any(map(_is_movable, registry)):
+        return False
+    loop = asyncio.get_running_loop()
+    ends = loop.time() + seconds
+    sessions = session.registration.sessions
+    session.outbox.announce_shutdown(seconds, critical_seconds)
+    log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
+    if await registry.wait_until_gone(_is_movable, min(_MOVE_STARTS_S, seconds)):
+        return True
+    if (
+        not _has_begun(registry)
+        and session.has_other_masters
+        and (not session.connected or session.registration.sessions != sessions)
+        and await registry.wait_until_gone(_is_movable, min(_NEW_LEADER_MOVE_STARTS_S, ends - loop.time()))
+    ):
+        return True
+    if not _has_begun(registry):
+        return False
+    await registry.wait_until_gone(_is_movable, ends - loop.time())
+    return True
+
+
+async def wait_for_last_copies(
+    session: MasterSession, registry: PodRegistry, catalog: VolumeCatalog, node: str, seconds: float
+) -> None:
+    """Stays connected until the volumes that pods have left are copied, so that they can fail over."""
+    from orchestra.objects.volumes.failover_readiness import awaited_copies
+
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110 - no one event covers all three
+                await asyncio.sleep(_COPY_POLL_S)
+
+
+async def stop_pods(registry: PodRegistry, seconds: float, critical_seconds: float) -> None:
+    """Stops the pods that are left, critical ones last."""
+    await registry.stop_all(seconds - critical_seconds, lambda worker: not is_critical(worker.pod))
+    await registry.stop_all(critical_seconds)

@@ -1,0 +1,232 @@
+"""Reads the counters of the node, its pods and their containers, when monitoring asks for them.
+
+A value that this machine does not count is left out.
+Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5).
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.pb.metrics_v1_pb2 import SUMMARY, TOTALS, Counters, Detail
+from orchestra_agent.node import facts
+from orchestra_agent.pod_model.lifecycle.plans import container_of
+from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import RuntimeFailure, Usage
+from orchestra_agent.runtime.spawner.cgroupfs import read, read_number
+from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.files.disk_use import disk_use
+
+_TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
+# For each file of a control group: its fields, each with our name and the factor to our unit.
+_PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
+_V2: Final = {
+    "cpu.stat": {
+        "user_usec": ("user_ns", 1000),
+        "system_usec": ("system_ns", 1000),
+        "throttled_usec": ("throttled_ns", 1000),
+        **_PERIODS,
+    },
+    "memory.current": {"": ("usage_bytes", 1)},
+    "memory.stat": {
+        "anon": ("rss_bytes", 1),
+        "file": ("cache_bytes", 1),
+        "pgfault": ("page_faults", 1),
+        "pgmajfault": ("major_page_faults", 1),
+    },
+    "memory.events": {"oom_kill": ("oom_kills", 1)},
+}
+_V1: Final = {
+    "cpuacct.stat": {"user": ("user_ns", _TICK_NS), "system": ("system_ns", _TICK_NS)},
+    "cpu.stat": {"throttled_time": ("throttled_ns", 1), **_PERIODS},
+    "memory.usage_in_bytes": {"": ("usage_bytes", 1)},
+    "memory.stat": {
+        "total_rss": ("rss_bytes", 1),
+        "total_cache": ("cache_bytes", 1),
+        "total_pgfault": ("page_faults", 1),
+        "total_pgmajfault": ("major_page_faults", 1),
+    },
+    "memory.oom_control": {"oom_kill": ("oom_kills", 1)},
+}
+# The same for files about the whole machine.
+_NODE: Final = {
+    "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
+    "/proc/vmstat": {"pgfault": ("page_faults", 1), "pgmajfault": ("major_page_faults", 1)},
+}
+# The columns of /proc/net/dev.
+_COLUMNS: Final = {
+    f"{way}_{name}": first + number
+    for way, first in (("rx", 0), ("tx", 8))
+    for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
+}
+# It shows the network namespace that the reading thread is in.
+INTERFACES: Final = "/proc/thread-self/net/dev"
+
+
+async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.ValueType) -> list[Counters]:
+    """Measures as much as `detail` asks for: TOTALS, COUNTERS or SUMMARY. Raises: RuntimeFailure."""
+    is_brief = detail == TOTALS
+    usage = await context.runtime.stats()
+    found = [Counters(values=_of_node(context.settings.data_dir))]
+    # What a thread adds: the counters, their control group, and folders by the name of their size.
+    details: list[tuple[Counters, str, Mapping[str, Path]]] = []
+    directories: list[tuple[Counters, PodDirectory]] = []
+    for worker in list(pods):
+        uid = worker.uid
+        parts = []
+        allocated = worker.resizing.allocated()
+        for state in worker.state.containers:
+            name = state.plan.name
+            run = state.run
+            if (used := usage.get(worker.runs.name(name, run))) is not None:
+                parts.append(used)
+                found.append(Counters(uid=uid, container=name, values=_totals(used)))
+                found[-1].values["started_ns"] = state.started_ns
+                _add_available(found[-1], container_limits(allocated, container_of(allocated, name)).memory)
+                folders = {
+                    "rootfs": worker.directory.layer(name, run),
+                    "logs": worker.directory.log(name, run).parent,
+                }
+                details.append((found[-1], f"{uid}/{name}.{run}", folders))
+        if not parts:
+            continue
+        # Without control groups a pod is the sum of its containers.
+        found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
+        found[-1].namespace = allocated.metadata.namespace
+        found[-1].name = allocated.metadata.name
+        _add_available(found[-1], limits_of_pod(allocated, 0).memory)
+        details.append((found[-1], uid, {}))
+        directories.append((found[-1], worker.directory))
+        if worker.network.is_own and not is_brief:
+            # The pod may have ended meanwhile.
+            with contextlib.suppress(RuntimeFailure, OSError):
+                found += interfaces(uid, await worker.network.inside(partial(read, INTERFACES)))
+    if detail == SUMMARY:
+        found += await _system_containers(context, found[0])
+        await asyncio.to_thread(_add_ephemeral_storage, directories)
+    if not is_brief:
+        found += interfaces("", read(INTERFACES))
+        await asyncio.to_thread(_add_details, details, await context.runtime.cgroup_folders())
+    if detail == SUMMARY:
+        found.append(_all_pods([counters for counters, _ in directories], found[0]))
+    return found
+
+
+async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
+    """The agent and its spawner, under the names that a kubelet gives itself and its container runtime."""
+    found = []
+    for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
+        if text := read(f"/proc/{pid}/stat"):
+            values = _process_counters(text, node.values["started_ns"])
+            found.append(Counters(container=name, values=values))
+    return found
+
+
+def _process_counters(stat: str, boot_ns: int) -> dict[str, int]:
+    """The counters in a /proc/PID/stat. boot_ns: when the machine has started."""
+    # proc(5) numbers the fields from 1. The second is the program's name, which may contain spaces.
+    fields = dict(enumerate(stat.rpartition(")")[2].split(), start=3))
+    resident = int(fields[24]) * os.sysconf("SC_PAGE_SIZE")
+    return {
+        "page_faults": int(fields[10]) + int(fields[12]),
+        "major_page_faults": int(fields[12]),
+        "cpu_ns": (int(fields[14]) + int(fields[15])) * _TICK_NS,
+        "started_ns": boot_ns + int(fields[22]) * _TICK_NS,
+        **dict.fromkeys(("usage_bytes", "working_set_bytes", "rss_bytes"), resident),
+    }
+
+
+def _all_pods(pods: list[Counters], node: Counters) -> Counters:
+    """The system container `pods`: the sum of the pods that run."""
+    keys = ("cpu_ns", "usage_bytes", "working_set_bytes", "rss_bytes", "page_faults", "major_page_faults")
+    values = {key: sum(pod.values.get(key, 0) for pod in pods) for key in keys}
+    return Counters(container="pods", values={**values, "started_ns": node.values["started_ns"]})
+
+
+def _add_available(counters: Counters, memory_limit: int) -> None:
+    if memory_limit:
+        counters.values["available_bytes"] = max(0, memory_limit - counters.values["working_set_bytes"])
+
+
+def _add_ephemeral_storage(directories: list[tuple[Counters, PodDirectory]]) -> None:
+    for counters, directory in directories:
+        counters.values["ephemeral_bytes"], counters.values["ephemeral_inodes"] = directory.disk_use()
+
+
+def interfaces(uid: str, text: str) -> Iterator[Counters]:
+    """Yields the counters of each interface in /proc/net/dev but the loopback."""
+    # A pod may name an interface with characters at which splitlines() splits.
+    for line in text.split("\n")[2:]:
+        name, _, numbers = line.strip(" ").rpartition(":")
+        if name not in ("", "lo"):
+            columns = numbers.split()
+            yield Counters(
+                uid=uid, interface=name, values={key: int(columns[at]) for key, at in _COLUMNS.items()}
+            )
+
+
+def _totals(*parts: Usage) -> dict[str, int]:
+    return {
+        "cpu_ns": sum(each.cpu_millis_total for each in parts) * NS_PER_MS,
+        "working_set_bytes": sum(each.memory_bytes for each in parts),
+        "processes": sum(each.processes for each in parts),
+    }
+
+
+def _of_node(data_dir: Path) -> dict[str, int]:
+    total, available = facts.memory()
+    disk = os.statvfs(data_dir)
+    values = {
+        "cores": facts.cpu_count(),
+        "memory_bytes": total,
+        "available_bytes": available,
+        "working_set_bytes": total - available,
+        "fs_capacity_bytes": disk.f_blocks * disk.f_frsize,
+        "fs_available_bytes": disk.f_bavail * disk.f_frsize,
+        "fs_bytes": (disk.f_blocks - disk.f_bfree) * disk.f_frsize,
+        "fs_inodes": disk.f_files,
+        "fs_inodes_free": disk.f_ffree,
+        "fs_inodes_used": disk.f_files - disk.f_ffree,
+    }
+    for file, fields in _NODE.items():
+        for line in read(file).splitlines():
+            word, number = line.split()[:2]
+            if word in fields:
+                values[fields[word][0]] = int(number) * fields[word][1]
+    values["usage_bytes"] = total - values.pop("free_bytes", available)
+    if pids_max := read_number("/proc/sys/kernel/pid_max"):
+        values["pids_max"] = pids_max
+    if load := read("/proc/loadavg").split():
+        values["threads"] = int(load[3].partition("/")[2])
+    for line in read("/proc/stat").splitlines():
+        word, *numbers = line.split()
+        if word == "cpu":
+            user, nice, system, _, _, irq, soft_irq = map(int, numbers[:7])
+            values["cpu_ns"] = (user + nice + system + irq + soft_irq) * _TICK_NS
+        elif word == "btime":
+            values["started_ns"] = int(numbers[0]) * NS_PER_SECOND
+    return values
+
+
+def _add_details(details: list[tuple[Counters, str, Mapping[str, Path]]], groups: Mapping[str, str]) -> None:
+    for counters, group, folders in details:
+        for file, fields in (_V2 if "" in groups else _V1).items():
+            top = groups.get("") or groups.get(file.partition(".")[0])
+            for line in read(f"{top}/{group}/{file}").splitlines() if top else ():
+                field, _, number = line.rpartition(" ")
+                if field in fields:
+                    counters.values[fields[field][0]] = int(number) * fields[field][1]
+        # Without a memory controller the working set is the resident memory of the processes, and all that is
+        # known. Clients of the summary expect these fields whenever there is a working set.
+        for key in ("usage_bytes", "rss_bytes"):
+            counters.values.setdefault(key, counters.values["working_set_bytes"])
+        for name, folder in folders.items():
+            if os.path.isdir(folder):
+                counters.values[f"{name}_bytes"], counters.values[f"{name}_inodes"] = disk_use(folder)

@@ -1,0 +1,79 @@
+"""Measures what the node and its pods have used since the masters' history last asked."""
+
+import contextlib
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.pb import core
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import RuntimeFailure
+from orchestra_agent.runtime.spawner.cgroupfs import read
+from orchestra_agent.server.monitoring.counters import INTERFACES, interfaces
+from orchestra_agent.server.monitoring.rates import Reading, rates
+
+# The names of the pod network's own devices begin with this. Their bytes also pass the machine's interface.
+_OWN_DEVICES: Final = "orch"
+
+
+class Readings:
+    """It keeps the last counters, so that a new leader's first samples have rates too."""
+
+    def __init__(self, read_totals: Callable[[], Awaitable[Reading]], pods: PodRegistry) -> None:
+        self._read_totals = read_totals
+        self._pods = pods
+        self._last = Reading()
+        # By the pod's uid, or "" for the node: the bytes received and sent, and the restarts.
+        self._traffic: dict[str, tuple[int, int]] = {}
+        self._restarts: dict[str, int] = {}
+
+    async def take(self) -> list[metrics.Reading]:
+        """Returns the node's reading and its pods'. The first ones have no rates. Raises: RuntimeFailure."""
+        before, self._last = self._last, await self._read_totals()
+        seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
+        used = {each.uid: each.usage for each in rates(before, self._last)}
+        readings = {"": metrics.Reading()}
+        traffic = {"": _traffic(read(INTERFACES))}
+        restarts = {}
+        for worker in list(self._pods):
+            uid = worker.uid
+            restarts[uid] = sum(max(0, state.run - 1) for state in worker.state.containers)
+            reading = named_reading(worker.pod)
+            reading.restarts = max(0, restarts[uid] - self._restarts.get(uid, 0)) if seconds else 0
+            if uid in used:
+                reading.memory_bytes = used[uid].memory_bytes
+                if seconds:
+                    reading.cores = used[uid].cpu_millis / 1000
+                # The pod may have ended meanwhile.
+                with contextlib.suppress(RuntimeFailure, OSError):
+                    if worker.network.is_own:
+                        traffic[uid] = _traffic(await worker.network.inside(partial(read, INTERFACES)))
+            if uid in used or reading.restarts:
+                readings[uid] = reading
+        for uid, (received, sent) in traffic.items() if seconds else ():
+            earlier = self._traffic.get(uid, (0, 0))
+            readings[uid].received_bytes_per_second = max(0, received - earlier[0]) / seconds
+            readings[uid].sent_bytes_per_second = max(0, sent - earlier[1]) / seconds
+        self._traffic = traffic
+        self._restarts = restarts
+        return list(readings.values())
+
+
+def named_reading(pod: core.Pod) -> metrics.Reading:
+    """Returns a reading that names a pod and its controller."""
+    metadata = pod.metadata
+    reading = metrics.Reading(namespace=metadata.namespace, name=metadata.name)
+    for owner in metadata.ownerReferences:
+        if owner.controller:
+            reading.owner_group = owner.apiVersion.rpartition("/")[0]
+            reading.owner_kind = owner.kind
+            reading.owner_name = owner.name
+    return reading
+
+
+def _traffic(table: str) -> tuple[int, int]:
+    """Returns the bytes of the busiest interface. A sum would count those of a bond or a bridge twice."""
+    found = (each.values for each in interfaces("", table) if not each.interface.startswith(_OWN_DEVICES))
+    return max(((values["rx_bytes"], values["tx_bytes"]) for values in found), key=sum, default=(0, 0))

@@ -1,0 +1,74 @@
+"""Reads the TCP sockets on which pods listen, for the leader's check of Services' targetPorts.
+
+`metering.py` loads this module at the first Measure that names pods. Source: sock_diag(7).
+"""
+
+import asyncio
+import socket
+import struct
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address, IPv6Address
+from itertools import islice
+from typing import Final
+
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.network.kernel.netlink import DUMP, SOCK_DIAG, Netlink, attributes
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import RuntimeFailure
+
+log = get_logger("agent")
+
+# A pod with more sockets is left out of the answer, because a partial list would look like closed ports.
+SOCKETS_MAX: Final = 1000
+
+_BY_FAMILY: Final = 20
+_STATE_LISTEN: Final = 10
+_ATTRIBUTE_V6_ONLY: Final = 11
+# The parts of struct inet_diag_msg.
+_MESSAGE_BYTES: Final = 72
+_PORT: Final = slice(4, 6)
+_IPV4_ADDRESS: Final = slice(8, 12)
+_IPV6_ADDRESS: Final = slice(8, 24)
+
+
+async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSockets]:
+    """Returns the listening sockets of those pods for which they can be read."""
+    answers = []
+    for uid in uids:
+        await asyncio.sleep(0)
+        if (worker := pods.get(uid)) is None:
+            continue
+        try:
+            with await worker.network.inside(lambda: Netlink(SOCK_DIAG)) as diagnostics:
+                found = list(islice(listening(diagnostics), SOCKETS_MAX + 1))
+        except (RuntimeFailure, OSError) as error:
+            # The pod has ended meanwhile, or the kernel has no socket diagnostics.
+            log.debug("cannot see a pod's sockets", pod=worker.title, why=error)
+            continue
+        if len(found) <= SOCKETS_MAX:
+            sockets = [
+                wire.ListeningSocket(address=address, port=port) for address, port in sorted(set(found))
+            ]
+            answers.append(wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.is_own))
+    return answers
+
+
+def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
+    """Yields the address and the port of each listening TCP socket of a network namespace.
+
+    A socket on `::` that also takes IPv4 is yielded for both families. Raises: OSError.
+    """
+    for family in (socket.AF_INET, socket.AF_INET6):
+        request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 0, 1 << _STATE_LISTEN)
+        for body in diagnostics.answers(_BY_FAMILY, request, DUMP):
+            port = int.from_bytes(body[_PORT], "big")
+            if family == socket.AF_INET:
+                yield str(IPv4Address(body[_IPV4_ADDRESS])), port
+                continue
+            address = IPv6Address(body[_IPV6_ADDRESS])
+            yield str(address.ipv4_mapped or address), port
+            if address.is_unspecified and not any(
+                attributes(body, _MESSAGE_BYTES).get(_ATTRIBUTE_V6_ONLY, b"")
+            ):
+                yield "0.0.0.0", port

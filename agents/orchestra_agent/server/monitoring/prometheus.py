@@ -1,0 +1,59 @@
+"""The agent's Prometheus metrics, named as in the kubelet and cAdvisor."""
+
+import asyncio
+from collections import Counter
+
+from orchestra.aio.prometheus import Metrics, add_process_metrics, serve_metrics
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra_agent.node import facts
+from orchestra_agent.pod_model.lifecycle.states import Phase
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import Runtime
+
+_CPU = "Cumulative cpu time consumed in seconds."
+_MEMORY = "Current working set in bytes."
+
+
+async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> Metrics:
+    """Collects them. Raises: RuntimeFailure."""
+    metrics = Metrics()
+    usage = await runtime.stats()
+    states: Counter[str] = Counter()
+    for worker in registry:
+        pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
+        total = usage.get(worker.uid)
+        if total is not None:
+            metrics.counter("pod_cpu_usage_seconds_total", _CPU, total.cpu_millis_total / 1000, **pod)
+            metrics.gauge("pod_memory_working_set_bytes", _MEMORY, total.memory_bytes, **pod)
+        for state in worker.state.containers:
+            states["running" if state.live else "exited" if state.phase is Phase.DONE else "created"] += 1
+            found = usage.get(worker.runs.name(state.plan.name, state.run))
+            if found is None:
+                continue
+            labels = {**pod, "container": state.plan.name}
+            cpu = found.cpu_millis_total / 1000
+            metrics.counter("container_cpu_usage_seconds_total", _CPU, cpu, **labels)
+            metrics.gauge("container_memory_working_set_bytes", _MEMORY, found.memory_bytes, **labels)
+            metrics.gauge("container_processes", "Processes in the container.", found.processes, **labels)
+            started = state.started_ns / NS_PER_SECOND
+            metrics.gauge(
+                "container_start_time_seconds", "Start of the container, in Unix time.", started, **labels
+            )
+    metrics.gauge("kubelet_running_pods", "Pods that the agent has.", len(registry))
+    for name_, count in states.items():
+        metrics.gauge("kubelet_running_containers", "Containers by state.", count, container_state=name_)
+    metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=name)
+    metrics.gauge("machine_cpu_cores", "Processors that may be used.", facts.cpu_count())
+    metrics.gauge("machine_memory_bytes", "All of the machine's memory.", facts.memory_bytes())
+    memory, free = facts.memory()
+    metrics.gauge("node_memory_working_set_bytes", _MEMORY, memory - free)
+    add_process_metrics(metrics)
+    return metrics
+
+
+async def serve(node: str, listen: str, runtime: Runtime, registry: PodRegistry) -> None:
+    """Serves /metrics at HOST:PORT. Endless."""
+    async with serve_metrics(listen, lambda: agent_metrics(node, runtime, registry)) as port:
+        get_logger("agent").info("serving metrics", listen=listen, port=port)
+        await asyncio.Event().wait()

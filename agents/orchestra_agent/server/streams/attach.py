@@ -1,0 +1,152 @@
+"""Serves `orchestra attach`: connects a client with a running container.
+
+Output comes from the container's log, to which the spawner writes the start of a line at once while somebody
+is attached. So several clients can attach, and a slow one delays nobody. Input goes to the container's stdin
+or terminal.
+"""
+
+import contextlib
+import math
+import os
+import time
+from contextlib import aclosing
+from typing import TYPE_CHECKING
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import core
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra_agent.pods.logs.reader import LogQuery, read_records
+from orchestra_agent.pods.logs.records import split_streams
+from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, RuntimeLost
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.streams.descriptors import Descriptor
+from orchestra_agent.server.streams.exec import Stdin, resize, running
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
+
+
+# A client that detaches at the end of its input still gets the output of this long, such as the answer to its
+# last line. containerd detaches at once.
+_LINGER_S = 0.25
+
+
+class _Input:
+    """One client's input to a container. With stdinOnce the container's stdin ends with it.
+
+    detach_at_end: see AttachRequest. Source: containerd's ContainerIO.Attach.
+    """
+
+    def __init__(
+        self, runtime: Runtime, name: str, target: Descriptor, spec: core.Container, *, detach_at_end: bool
+    ) -> None:
+        self._runtime = runtime
+        self._name = name
+        self._target = target
+        self._stdin = Stdin(target, tty=spec.tty)
+        self._tty = spec.tty
+        self._once = spec.stdinOnce
+        self._detaches = detach_at_end and (spec.tty or not spec.stdinOnce)
+        self._detach_at = math.inf
+
+    @property
+    def is_detached(self) -> bool:
+        """Whether the client's input has ended, and the client gets no more output."""
+        return time.monotonic() >= self._detach_at
+
+    async def write(self, message: streams.StreamInput) -> None:
+        """Handles a message of the client."""
+        if message.data or message.HasField("size"):
+            await self._stdin.write(streams.StreamInput(data=message.data, size=message.size))
+        if message.end and self._detaches:
+            self._detach_at = min(self._detach_at, time.monotonic() + _LINGER_S)
+        elif message.end and self._once:
+            await (self._stdin.write(message) if self._tty else self.close())
+
+    async def close(self) -> None:
+        """The client has left."""
+        self._target.close()
+        if self._once and not self._tty:
+            with contextlib.suppress(RuntimeFailure):
+                await self._runtime.close_stdin(self._name)
+
+
+async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
+    """Returns once the container has ended and its exit code is sent, or the client has detached.
+
+    Raises: OrchestraError if it does not run, or takes no input and the client wants to send some.
+    """
+    asked = request.attach
+    container = request.container
+    state = worker.state.container(container)
+    if state is None or state.live or not (asked.from_start and state.run):
+        name = running(worker, container)
+    else:
+        # `orchestra run --attach` of a container that has ended already: sends its whole log.
+        name = ""
+    spec = worker.runs.spec(container)
+    if asked.stdin and not (spec.stdin or spec.tty):
+        raise OrchestraError(f"container {container} takes no input: its manifest has to say stdin: true")
+    assert state is not None
+    run = state.run
+
+    given: _Input | None = None
+
+    def is_detached() -> bool:
+        return given is not None and given.is_detached
+
+    def runs() -> bool:
+        return state.run == run and state.live
+
+    def ended() -> bool:
+        return not runs() or is_detached()
+
+    query = LogQuery(follow=True, tail_lines=-1 if asked.from_start else 0)
+    runtime = worker.context.runtime
+    async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
+        # Notes the log's end before the spawner starts to write partial lines, so that none is missed.
+        await anext(chunks)
+        fd = await _input_of(runtime, name)
+        if fd >= 0:
+            given = _Input(runtime, name, Descriptor(fd), spec, detach_at_end=asked.detach_at_end)
+        try:
+            await call.send(opened=True)
+            if given is not None and asked.stdin:
+                if spec.tty:
+                    _redraw(fd, asked.size)
+                call.receive(given.write)
+            async for records, _ in chunks:
+                stdout, stderr = split_streams(records)
+                if stdout:
+                    await call.send(data=stdout)
+                if stderr:
+                    await call.send(stderr=stderr)
+                # A container that writes without a pause would otherwise keep the client.
+                if runs() and is_detached():
+                    break
+        finally:
+            if given is not None and asked.stdin:
+                await given.close()
+            elif fd >= 0:
+                os.close(fd)
+    for found in (state.current, state.last):
+        if found is not None and found.run == run:
+            await call.send(exit_code=found.code)
+            return
+
+
+async def _input_of(runtime: Runtime, name: str) -> int:
+    """A descriptor that writes to the container; -1 if it takes no input, or has ended meanwhile."""
+    try:
+        return await runtime.attach(name) if name else -1
+    except RuntimeLost:
+        raise
+    except RuntimeFailure:
+        return -1
+
+
+def _redraw(terminal: int, size: streams.TerminalSize) -> None:
+    """Changes the terminal's size and back: full-screen programs then draw everything again."""
+    if size.rows and size.columns:
+        resize(terminal, streams.TerminalSize(rows=size.rows, columns=size.columns + 1))
+        resize(terminal, size)

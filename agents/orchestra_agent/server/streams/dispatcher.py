@@ -1,0 +1,169 @@
+"""Serves clients of logs, exec, attach, port-forward and image, and copies of volumes.
+
+Agents only dial out. So the master sends an order for each client, and the agent answers with a gRPC call,
+which the master connects with the client's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.rpc.metadata import RELAY
+from orchestra.base.errors import OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import api_v1_logs_pb2 as api
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra_agent.images.contract import Images
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.server.streams.call import StreamCall
+
+if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.pods.worker import PodWorker
+
+log = get_logger("agent.streams")
+
+STREAMS_MAX = 256
+# The masters' own connections to webhooks and aggregated servers count apart from those of users.
+MASTERS_STREAMS_MAX = 2048
+
+
+class StreamServer:
+    """One task for each client. Bound: STREAMS_MAX and MASTERS_STREAMS_MAX.
+
+    `find` returns a pod's worker by its uid.
+    """
+
+    def __init__(
+        self, find: Callable[[str], PodWorker | None], images: Images, context: Callable[[], WorkerContext]
+    ) -> None:
+        self._images = images
+        self._context = context
+        self._find = find
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._of_masters: set[asyncio.Task[None]] = set()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a stream is open."""
+        return bool(self._tasks)
+
+    def handle(self, order: wire.MasterMessage, stub: AgentsAsyncStub) -> None:
+        """Handles an OpenLog, OpenStream or CloseStream."""
+        if order.HasField("close_stream"):
+            ended = self._tasks.get(order.close_stream.id)
+            if ended is not None:
+                ended.cancel()
+            return
+        id_ = order.open_log.id if order.HasField("open_log") else order.open_stream.id
+        task = asyncio.get_running_loop().create_task(self._answer(id_, order, stub), name="stream")
+        self._tasks[id_] = task
+        task.add_done_callback(lambda _: self._tasks.pop(id_, None))
+        if order.open_stream.request.port.for_master:
+            self._of_masters.add(task)
+            task.add_done_callback(self._of_masters.discard)
+
+    async def close(self) -> None:
+        """Ends every stream."""
+        tasks = list(self._tasks.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _answer(self, id_: str, order: wire.MasterMessage, stub: Any) -> None:
+        is_log = order.HasField("open_log")
+        grpc_call: Any = (stub.PushLog if is_log else stub.PushStream)(metadata=((RELAY, id_),))
+        task = asyncio.current_task()
+
+        # Without this a task that waits for a quiet container would not notice that the master is gone.
+        def cancel(_: Any) -> None:
+            if task is not None:
+                task.cancel()
+
+        grpc_call.add_done_callback(cancel)
+        call = StreamCall(grpc_call)
+        try:
+            error_text = ""
+            try:
+                await self._serve(order, grpc_call, call)
+            except OrchestraError as failure:
+                error_text = str(failure)
+            end = streams.StreamEnd(error=error_text)
+            await grpc_call.write(api.LogChunk(end=end) if is_log else streams.StreamOutput(end=end))
+            await grpc_call.done_writing()
+            # The master closes the call when the client has read everything.
+            await grpc_call.code()
+        except asyncio.CancelledError:
+            if not grpc_call.done():
+                grpc_call.cancel()
+        except Exception as error:  # noqa: BLE001 - nobody waits for this task
+            if grpc_call.done() or isinstance(error, CallError):
+                log.debug("the client of a stream has gone", why=error)
+            else:
+                log.error("a stream failed", error)
+                grpc_call.cancel()
+        finally:
+            await call.close()
+
+    async def _serve(self, order: wire.MasterMessage, grpc_call: Any, call: StreamCall) -> None:
+        """Serves one order of the master, by handing it to the module for its kind of stream.
+
+        Each of these modules is loaded at its first use, which keeps an idle agent small.
+        Raises: OrchestraError, whose text the client gets.
+        """
+        if order.open_stream.request.port.for_master:
+            if len(self._of_masters) > MASTERS_STREAMS_MAX:
+                raise OrchestraError(
+                    f"the masters have {MASTERS_STREAMS_MAX} connections to this node already"
+                )
+        elif len(self._tasks) - len(self._of_masters) > STREAMS_MAX:
+            raise OrchestraError(
+                f"this node serves {STREAMS_MAX} logs, commands and connections already: close some"
+            )
+        if order.HasField("open_log"):
+            from orchestra_agent.server.streams.logs import push_log
+
+            await push_log(grpc_call, order.open_log, self._pod(order.open_log.uid))
+            return
+        if order.open_stream.HasField("images"):
+            from orchestra_agent.server.streams import image_commands
+
+            context = self._context()
+            why_not = context.why_no_images * context.settings.ignores_images
+            await image_commands.run_command(call, order.open_stream.images, self._images, why_not)
+            return
+        if order.open_stream.copy:
+            from orchestra_agent.server.streams import volume_copies
+
+            await volume_copies.run_command(call, order.open_stream.copy, self._context())
+            return
+        request = order.open_stream.request
+        if request.HasField("node_log"):
+            from orchestra_agent.server.streams.node_log import send_node_log
+
+            await send_node_log(call, self._context().settings.node_log_dir, request.node_log.path)
+        elif request.HasField("port"):
+            from orchestra_agent.server.streams.port_forward import connect_node_port, connect_port
+
+            if request.port.node:
+                await connect_node_port(call, self._context().node.address, request.port.port)
+            else:
+                await connect_port(call, request, self._pod(order.open_stream.uid))
+        elif request.HasField("attach"):
+            from orchestra_agent.server.streams.attach import attach
+
+            await attach(call, request, self._pod(order.open_stream.uid))
+        else:
+            from orchestra_agent.server.streams.exec import run_command
+
+            await run_command(call, request, self._pod(order.open_stream.uid))
+
+    def _pod(self, uid: str) -> PodWorker:
+        worker = self._find(uid)
+        if worker is None:
+            raise OrchestraError("the pod is not on this node any more")
+        return worker

@@ -1,0 +1,106 @@
+"""Serves `orchestra exec`: runs a command in a container, and copies its streams."""
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra_agent.node import user_ids
+from orchestra_agent.pods.start_errors import explain_start_error
+from orchestra_agent.runtime.contract import CommandStreams, RuntimeFailure
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.streams.descriptors import Descriptor
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
+
+# Ctrl-D, which a terminal turns into the end of input.
+_END_OF_INPUT = b"\x04"
+_SIZE_MAX = 65535
+
+
+class Stdin:
+    """Writes the client's input to a process. target: its pipe or terminal, None to drop the input."""
+
+    def __init__(self, target: Descriptor | None, *, tty: bool) -> None:
+        self._target = target
+        self._tty = tty
+
+    async def write(self, message: streams.StreamInput) -> None:
+        """Handles a message of the client: data, the end of input, a new terminal size."""
+        if self._target is None:
+            return
+        if message.HasField("size") and self._tty:
+            resize(self._target.fd, message.size)
+        try:
+            if message.data:
+                await self._target.write(message.data)
+            if message.end and self._tty:
+                await self._target.write(_END_OF_INPUT)
+            elif message.end:
+                self._target.close()
+        except OSError:
+            # It has closed its stdin. Its output is still sent.
+            self._target = None
+
+
+def resize(terminal: int, size: streams.TerminalSize) -> None:
+    """Sets a terminal's size; the kernel sends its programs SIGWINCH."""
+    import termios
+
+    if size.rows > 0 and size.columns > 0:
+        with contextlib.suppress(termios.error):
+            termios.tcsetwinsize(terminal, (min(size.rows, _SIZE_MAX), min(size.columns, _SIZE_MAX)))
+
+
+def running(worker: "PodWorker", container: str) -> str:
+    """The runtime's name for the container. Raises: OrchestraError if it does not run."""
+    state = worker.state.container(container)
+    if state is None or not state.runs:
+        raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
+    return worker.runs.name(container, state.run)
+
+
+def _for_this_node(command: list[str]) -> list[str]:
+    """Lets `kubectl cp` unpack on an ordinary user's node whose containers lack that user's own id.
+
+    As the container's root, tar would give each file the owner that it has on the machine, and fail.
+    """
+    user = user_ids.machine_user()
+    if user and user >= user_ids.own.count and command[:3] == ["tar", "-xmf", "-"]:
+        return ["tar", "-o", *command[1:]]
+    return command
+
+
+async def run_command(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
+    """Returns once the command has ended and its exit code is sent. Raises: OrchestraError."""
+    asked = request.exec
+    name = running(worker, request.container)
+    wanted = CommandStreams(asked.stdin, asked.tty, asked.size.rows, asked.size.columns)
+    runtime = worker.context.runtime
+    try:
+        command = await runtime.exec(name, _for_this_node(list(asked.command)), wanted)
+    except RuntimeFailure as error:
+        raise OrchestraError(explain_start_error(error, asked.command)) from None
+    ends = [Descriptor(fd) for fd in command.streams]
+    outputs = ends if asked.tty else ends[-2:]
+    ended = False
+    try:
+        await call.send(opened=True)
+        call.receive(Stdin(ends[0] if asked.stdin or asked.tty else None, tty=asked.tty).write)
+        async with asyncio.TaskGroup() as tasks:
+            for source, field in zip(outputs, ("data", "stderr"), strict=False):
+                tasks.create_task(call.copy(source, field))
+            code = await command.ended
+            ended = True
+            # Its background processes may keep the streams open.
+            for source in outputs:
+                source.finish()
+        await call.send(exit_code=code)
+    finally:
+        for end in ends:
+            end.close()
+        if not ended and not asked.outlasts_call:
+            with contextlib.suppress(RuntimeFailure):
+                await runtime.hang_up(command.name)

@@ -1,0 +1,74 @@
+"""Carries out the calls of the Images service, which a master passes on."""
+
+import asyncio
+import os
+import time
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import images_v1_pb2 as pb
+from orchestra_agent.images.contract import ImageFailure, Images, ListedImage
+from orchestra_agent.server.streams.call import StreamCall
+
+_PROGRESS_S: Final = 0.25
+
+
+async def run_command(
+    call: StreamCall, command: wire.ImageCommand, images: Images, why_no_images: str
+) -> None:
+    """Lists, prunes, removes or pulls images, as the command says, and sends the answer on `call`.
+
+    If `why_no_images` is not empty, a pull is refused with that reason. Raises: ImageFailure.
+    """
+    answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
+    try:
+        match command.WhichOneof("command"):
+            case "list":
+                answer = pb.ImageList(images=map(_message, images.listed()))
+            case "prune":
+                answer = pb.ImageList(images=map(_message, await images.prune()))
+            case "remove":
+                await images.remove(command.remove.image)
+                answer = pb.RemoveResponse()
+            case "pull" if why_no_images:
+                raise ImageFailure(why_no_images)
+            case "pull":
+                answer = await _pull(call, command.pull, images)
+            case _:
+                raise ImageFailure("this node's agent does not know the command: upgrade it")
+    except OSError as error:
+        raise ImageFailure(f"cannot change the node's images: {error}") from error
+    await call.send(data=answer.SerializeToString())
+
+
+async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
+    holder = f"pull/{os.urandom(8).hex()}"
+    newest = pb.PullProgress()
+
+    def progress(arrived: int, total: int) -> None:
+        newest.arrived_bytes = arrived
+        newest.total_bytes = total
+
+    pulling = asyncio.create_task(images.ensure(request.image, "Always", request.secrets, holder, progress))
+    try:
+        while not pulling.done():
+            await call.send(data=newest.SerializeToString())
+            await asyncio.wait([pulling], timeout=_PROGRESS_S)
+        image = pulling.result()
+    finally:
+        pulling.cancel()
+        images.release(holder)
+    newest.arrived_bytes = newest.total_bytes
+    newest.image.CopyFrom(next(_message(each) for each in images.listed() if each.id == image.id))
+    return newest
+
+
+def _message(image: ListedImage) -> pb.Image:
+    return pb.Image(
+        id=image.id,
+        names=image.names,
+        size_bytes=image.size_bytes,
+        unused_seconds=0 if image.is_held else max(0, time.time_ns() - image.used_ns) // NS_PER_SECOND,
+        in_use=image.is_held,
+    )

@@ -1,0 +1,109 @@
+"""Serves `orchestra logs`: finds the run that is meant, and sends its log."""
+
+import time
+from contextlib import aclosing
+from typing import Any
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.times import ns_of
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import api_v1_logs_pb2 as api
+from orchestra_agent.pod_model.lifecycle.states import ContainerState
+from orchestra_agent.pod_model.lifecycle.status import waiting_reason
+from orchestra_agent.pods.logs.files import LogFailure, runs_of
+from orchestra_agent.pods.logs.reader import LogQuery, Position, read_positioned
+from orchestra_agent.pods.worker import PodWorker
+
+_DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
+# The kubelet's words for why a container waits, where they are not the reason itself.
+_WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
+
+
+def _stamp(wall_ns: int) -> str:
+    seconds, nanos = divmod(max(0, wall_ns), NS_PER_SECOND)
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{nanos:09d}Z"
+
+
+def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> LogQuery:
+    """The reader's query for a client's options."""
+    since = ""
+    at = None
+    if options.position:
+        _, at, since = parse_position(options.position)
+    elif options.HasField("since_seconds"):
+        since = _stamp(wall_ns - options.since_seconds * NS_PER_SECOND)
+    elif options.HasField("since_time"):
+        since = _stamp(ns_of(options.since_time))
+    return LogQuery(
+        options.follow,
+        options.tail_lines if options.HasField("tail_lines") else -1,
+        since,
+        options.timestamps,
+        options.limit_bytes if options.HasField("limit_bytes") else -1,
+        tty,
+        at,
+    )
+
+
+def position_text(run: int, position: Position, since: str) -> str:
+    """A position as clients get it. since: the start time of the first query, which later ones keep."""
+    return f"{run}/{position.inode}/{position.offset}/{since}"
+
+
+def parse_position(text: str) -> tuple[int, Position, str]:
+    """(run, position, since). Raises: LogFailure."""
+    parts = text.split("/", 3)
+    if len(parts) != 4 or not all(part.isascii() and part.isdigit() and len(part) < 20 for part in parts[:3]):
+        raise LogFailure(f'"{text[:64]}" is not a position in a log: use that of a log chunk')
+    return int(parts[0]), Position(int(parts[1]), int(parts[2])), parts[3]
+
+
+def _state_of(worker: PodWorker, name: str) -> ContainerState:
+    pod = worker.pod.metadata
+    names = [c.plan.name for c in worker.state.containers]
+    if not name:
+        name = pod.annotations.get(_DEFAULT_CONTAINER, "")
+        if not name and len(worker.state.mains) == 1:
+            name = worker.state.mains[0].plan.name
+    if not name:
+        raise LogFailure(
+            f"a container name must be specified for pod {pod.name}, choose one of: [{' '.join(names)}]"
+        )
+    state = worker.state.container(name)
+    if state is None:
+        raise LogFailure(
+            f"container {name} is not valid for pod {pod.name}, choose one of: [{' '.join(names)}]"
+        )
+    return state
+
+
+async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
+    """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
+    state = _state_of(worker, order.options.container)
+    name = state.plan.name
+    offset = worker.directory.log_offset
+    runs = [number + offset for number in runs_of(worker.directory.logs / name)]
+    # A run that is just being started has no log; the newest one is the last run's.
+    wanted = state.run - 1 if order.options.previous or state.run not in runs else state.run
+    if order.options.position:
+        wanted = parse_position(order.options.position)[0]
+    if order.options.previous and (wanted < 1 or wanted not in runs):
+        raise LogFailure(f'previous terminated container "{name}" in pod "{order.pod}" not found')
+    if wanted not in runs and state.runs:
+        raise LogFailure(
+            f'the log of container "{name}" in pod "{order.pod}" has been removed from its node: a new one '
+            "begins with the container's next output"
+        )
+    if wanted not in runs:
+        why = waiting_reason(worker.state, state)
+        raise LogFailure(
+            f'container "{name}" in pod "{order.pod}" is waiting to start: {_WAITING.get(why, why)}'
+        )
+
+    def ended() -> bool:
+        return state.run != wanted or not state.live
+
+    query = query_of(order.options, time.time_ns(), tty=worker.runs.spec(name).tty)
+    async with aclosing(read_positioned(worker.directory.log(name, wanted), query, ended)) as pieces:
+        async for data, position in pieces:
+            await call.write(api.LogChunk(data=data, position=position_text(wanted, position, query.since)))

@@ -1,0 +1,114 @@
+"""Serves `nodes/NAME/proxy/logs/`: the files and directories in the node's log folder.
+
+`streams.server` calls `send_node_log` for each NodeLogRequest. Pods may write to that folder, for example
+log shippers that mount it. So a symbolic link is followed only if it leads to a place in the folder, as those
+in `containers/` do. The kubelet follows every link.
+"""
+
+import asyncio
+import html
+import os
+import stat
+from itertools import islice
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.streams.descriptors import PIECE_BYTES
+
+ENTRIES_MAX: Final = 50_000
+
+
+async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
+    """Sends what `path` leads to. folder: None for a node without one, which shows an empty folder.
+
+    Raises: OrchestraError if reading fails.
+    """
+    if folder is None:
+        is_top = not path.strip(b"/")
+        await call.send(opened=True, entry=streams.DIRECTORY if is_top else streams.MISSING)
+        if is_top:
+            await call.send(data=listing([]))
+        return
+    try:
+        fd = open_inside(folder, path)
+    except PermissionError:
+        await call.send(opened=True, entry=streams.FORBIDDEN)
+        return
+    except (OSError, ValueError):
+        await call.send(opened=True, entry=streams.MISSING)
+        return
+    try:
+        found = os.fstat(fd)
+        if stat.S_ISDIR(found.st_mode):
+            await _send_directory(call, fd)
+        else:
+            await _send_file(call, fd, found.st_size)
+    except OSError as error:
+        raise OrchestraError(f"cannot read the node's log: {error.strerror}") from None
+    finally:
+        os.close(fd)
+
+
+def open_inside(folder: Path, path: bytes) -> int:
+    """Opens a regular file or a directory in a folder for reading.
+
+    Raises: PermissionError for anything else, or outside of the folder; OSError; ValueError for a zero byte.
+    """
+    top = os.path.realpath(os.fsencode(folder))
+    # O_PATH does not open a device or a pipe. Because the checks are on the descriptor, it does not matter if
+    # somebody changes a link meanwhile.
+    handle = os.open(top + os.path.normpath(b"/" + path.lstrip(b"/")), os.O_PATH | os.O_CLOEXEC)
+    try:
+        own_name = f"/proc/self/fd/{handle}".encode()
+        found, resolved = os.fstat(handle), os.readlink(own_name)
+        # A link through /proc/PID/root can lead to a file of the same name in another mount namespace.
+        is_inside = os.path.commonpath([top, os.path.join(b"/", resolved)]) == top and os.path.samestat(
+            found, os.lstat(resolved)
+        )
+        if not is_inside or not (stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode)):
+            raise PermissionError("not a file or a directory in the log folder")
+        return os.open(own_name, os.O_RDONLY | os.O_CLOEXEC)
+    finally:
+        os.close(handle)
+
+
+def listing(names: list[bytes]) -> bytes:
+    """Returns a page with a link for each name, in the form of Go's file server, which the kubelet uses."""
+    links = "".join(
+        f'<a href="{quote(name)}">{html.escape(name.decode(errors="replace"))}</a>\n'
+        for name in sorted(names)
+    )
+    head = '<!doctype html>\n<meta name="viewport" content="width=device-width">\n'
+    return f"{head}<pre>\n{links}</pre>\n".encode()
+
+
+def _listing_of(fd: int) -> bytes:
+    with os.scandir(fd) as entries:
+        names = [
+            os.fsencode(entry.name) + (b"/" if entry.is_dir(follow_symlinks=False) else b"")
+            for entry in islice(entries, ENTRIES_MAX + 1)
+        ]
+    if len(names) > ENTRIES_MAX:
+        raise OrchestraError(f"the directory has more than {ENTRIES_MAX} entries: name a file in it")
+    return listing(names)
+
+
+async def _send_directory(call: StreamCall, fd: int) -> None:
+    page = await asyncio.to_thread(_listing_of, fd)
+    await call.send(opened=True, entry=streams.DIRECTORY)
+    for start in range(0, len(page), PIECE_BYTES):
+        await call.send(data=page[start : start + PIECE_BYTES])
+
+
+async def _send_file(call: StreamCall, fd: int, size: int) -> None:
+    """Sends no more than the file had at first: it may grow faster than the client reads."""
+    await call.send(opened=True, entry=streams.FILE)
+    while data := os.read(fd, min(PIECE_BYTES, size)):
+        size -= len(data)
+        await call.send(data=data)
+        # Lets other tasks run while a large file is read.
+        await asyncio.sleep(0)

@@ -1,0 +1,100 @@
+"""Serves `orchestra port-forward`: one connection to a port of a pod."""
+
+import asyncio
+import contextlib
+import os
+import socket
+from functools import partial
+from typing import TYPE_CHECKING
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.streams.descriptors import PIECE_BYTES
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
+
+_CONNECT_SECONDS = 5.0
+
+
+async def connect_port(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
+    """Returns when both sides have closed. Raises: OrchestraError if the pod does not accept."""
+    await _carry(call, await _connected(worker, request.port))
+
+
+async def connect_node_port(call: StreamCall, address: str, port: int) -> None:
+    """The same for a port at the node's own address."""
+    try:
+        link = await _dial(_socket_for(address), (address, port))
+    except OSError as error:
+        raise OrchestraError(f"cannot connect to port {port} of the node: {_why(error)}") from None
+    await _carry(call, link)
+
+
+async def _carry(call: StreamCall, link: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    with link:
+        client_ended = asyncio.Event()
+
+        async def write(message: streams.StreamInput) -> None:
+            try:
+                if message.data:
+                    await loop.sock_sendall(link, message.data)
+                if message.end:
+                    link.shutdown(socket.SHUT_WR)
+                    client_ended.set()
+            except OSError:
+                # The pod reads no more. What it sends still goes to the client.
+                client_ended.set()
+
+        await call.send(opened=True)
+        call.receive(write)
+        with contextlib.suppress(ConnectionError):
+            while data := await loop.sock_recv(link, PIECE_BYTES):
+                await call.send(data=data)
+        await call.send(data_end=True)
+        await client_ended.wait()
+
+
+async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.socket:
+    """Connects to where a declared container port listens, or to a port that is not declared."""
+    network = worker.network
+    port = asked.port
+    address = network.addresses[0]
+    declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
+    addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
+    if not asked.HasField("proxy"):
+        # The right to use a proxy does not reach what listens on the loopback alone.
+        addresses.append(("127.0.0.1", addresses[0][1]))
+    why = ""
+    for target in addresses:
+        try:
+            return await _dial(await network.inside(partial(_socket_for, target[0])), target)
+        except OSError as error:
+            why = why or _why(error)
+    port_text = f"port {port}" + (
+        f" ({addresses[0][1]} on the node)" if declared and not network.is_own else ""
+    )
+    raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
+
+
+def _why(error: OSError) -> str:
+    return os.strerror(error.errno).lower() if error.errno else "it does not answer"
+
+
+def _socket_for(address: str) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+
+
+async def _dial(link: socket.socket, target: tuple[str, int]) -> socket.socket:
+    link.setblocking(False)
+    # The end of a request would otherwise wait 40 ms for the acknowledgement of its start.
+    link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            await asyncio.get_running_loop().sock_connect(link, target)
+    except BaseException:
+        link.close()
+        raise
+    return link

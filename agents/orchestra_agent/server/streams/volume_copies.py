@@ -1,0 +1,193 @@
+"""Serves the master's CopyCommands: checks each against what the node knows, and runs a copier for it."""
+
+import asyncio
+import contextlib
+import json
+import socket
+import sys
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects import volumes
+from orchestra.objects.volumes.copies import COPY_FOLDER
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.pressure import disk_thresholds
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.volumes import freezer
+from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED, VolumeCatalog
+
+_WAIT_S: Final = 60.0
+_PIECE_BYTES: Final = 256 << 10
+
+
+def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
+    """Returns why the command is not safe on this node at present, or "" if it is safe."""
+    volume = catalog.volumes.get(command.volume)
+    if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
+        return "the node has not heard of the volume's last change"
+    if volume.metadata.uid != command.uid or not volumes.node_of(volume) or volumes.is_to_erase(volume):
+        return "the volume was deleted"
+    if catalog.is_outdated(command.volume):
+        return OUTDATED
+    is_held = volumes.HOLD in volume.metadata.annotations
+    takes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
+    if takes_data and volumes.node_of(volume) == node:
+        return "the volume's data is on this node"
+    if command.verb == CopyCommand.INSTALL and not is_held:
+        return "the volume is not on hold"
+    is_last_step = is_held and (command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER)
+    return (
+        "a pod still uses the volume"
+        if (takes_data or is_last_step) and catalog.users(command.volume)
+        else ""
+    )
+
+
+async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_WAIT_S):
+            await catalog.wait_for(lambda: not objection(command, catalog, node))
+    if why := objection(command, catalog, node):
+        raise OrchestraError(why)
+
+
+async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
+    """Waits for pods that the master has forgotten, since it takes this copy for the last one."""
+    try:
+        async with asyncio.timeout(_WAIT_S):
+            await catalog.wait_for(lambda: not catalog.unlisted_users(volume))
+    except TimeoutError:
+        raise OrchestraError("a deleted pod still uses the volume") from None
+
+
+def _make_home(home: Path, data_dir: Path) -> None:
+    """Makes a volume's directory.
+
+    A parent folder that a storage class names is not made, because its disk may not be mounted.
+    """
+    if home.parent == data_dir / volumes.VOLUMES_FOLDER:
+        home.parent.mkdir(DATA_DIR_MODE, exist_ok=True)
+    home.mkdir(0o700, exist_ok=True)
+    for folder in (home.parent, data_dir):
+        SystemDisk().sync_directory(folder)
+
+
+class _Pause:
+    """The agent's part in the pause of a volume's pods: it names their processes, and spares their probes."""
+
+    def __init__(self, context: WorkerContext, volume: str) -> None:
+        self._context = context
+        self._volume = volume
+        self._paused = contextlib.ExitStack()
+        self.lock = context.settings.data_dir / freezer.LOCK_FILE
+
+    async def begin(self) -> list[int]:
+        """Returns a process of each container that is to pause."""
+        pods = self._context.volumes.users(self._volume)
+        self._paused.enter_context(self._context.volumes.pausing(pods))
+        return await self._context.runtime.pids(pods)
+
+    def close(self) -> None:
+        """Ends the pause, also if the processes that should have done so were killed."""
+        freezer.thaw_abandoned(self.lock)
+        self._paused.close()
+
+
+async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
+    """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
+
+    Raises: OrchestraError.
+    """
+    command = CopyCommand.FromString(encoded)
+    catalog = context.volumes
+    settings = context.settings
+    if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
+        await _until_stopped(catalog, command.volume)
+    await _until_safe(command, catalog, settings.name)
+    home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
+    try:
+        if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
+            await asyncio.to_thread(_make_home, home, settings.data_dir)
+        thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
+        with contextlib.closing(_Pause(context, command.volume)) as pause:
+            result = await _run(call, home, [encoded.hex(), *map(str, thresholds)], pause)
+    except OSError as error:
+        raise OrchestraError(f"{error.filename or 'the copier'}: {error.strerror}") from error
+    await call.send(result=result)
+
+
+async def _run(call: StreamCall, home: Path, words: list[str], pause: _Pause) -> bytes:
+    async with contextlib.AsyncExitStack() as stack:
+        control, their_control = map(stack.enter_context, socket.socketpair())
+        data, their_data = map(stack.enter_context, socket.socketpair())
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
+            *(str(home), str(pause.lock), str(their_control.fileno()), *words),
+            stdin=their_data.fileno(),
+            stdout=their_data.fileno(),
+            pass_fds=[their_control.fileno()],
+            start_new_session=True,
+        )
+        stack.push_async_callback(_end, process)
+        their_control.close()
+        their_data.close()
+        talking = asyncio.create_task(_talk(*await _streams(control, stack), pause))
+        stack.callback(talking.cancel)
+        await _pass_frames(call, *await _streams(data, stack))
+        return await talking
+
+
+async def _streams(
+    link: socket.socket, stack: contextlib.AsyncExitStack
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    reader, writer = await asyncio.open_unix_connection(
+        sock=socket.socket(fileno=link.detach()), limit=_PIECE_BYTES
+    )
+    stack.callback(writer.transport.abort)
+    return reader, writer
+
+
+async def _end(process: asyncio.subprocess.Process) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()
+
+
+async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Passes bytes between the call and the copier in both directions, until the copier ends.
+
+    A failed write is ignored: if the copier leaves input unread, its last line says why.
+    """
+
+    async def write(message: streams.StreamInput) -> None:
+        with contextlib.suppress(ConnectionError):
+            if not writer.is_closing():
+                writer.write(message.data)
+                await writer.drain()
+                if message.end:
+                    writer.write_eof()
+
+    call.receive(write)
+    with contextlib.suppress(ConnectionError):
+        while data := await reader.read(_PIECE_BYTES):
+            await call.send(data=data)
+
+
+async def _talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause) -> bytes:
+    with contextlib.closing(writer):
+        async for line in reader:
+            message = json.loads(line)
+            if "result" in message:
+                return bytes.fromhex(message["result"])
+            if "error" in message:
+                raise OrchestraError(message["error"])
+            if message.get("pause"):
+                writer.write(json.dumps(await pause.begin()).encode() + b"\n")
+            elif "pause" in message:
+                pause.close()
+    raise OrchestraError("the process that copies has died: see the agent's log")

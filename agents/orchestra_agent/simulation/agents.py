@@ -1,0 +1,301 @@
+"""Simulated agents for benchmarks of the control plane: real sessions, no containers, many in one process.
+
+A pod is Running and ready as soon as it is ordered and has its token, with the status and the events of the
+real state machine and an address of the node's range. It is gone as soon as it is deleted.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from ipaddress import IPv4Address
+from typing import TYPE_CHECKING, Any
+
+from orchestra.aio.rpc.channel import open_channel
+from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
+from orchestra.aio.rpc.services import channel_of
+from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.aio.waiting import first_of
+from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.clock import Clock, SystemClock
+from orchestra.objects.pods.network import NETWORK_LABEL, POD_NETWORK, PODS, POLICIES_ENFORCED
+from orchestra.objects.pods.service_accounts import account_of
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra.security.pki.keys import new_key, public_key_of
+from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.masters.session.shared_updates import Bookmark
+from orchestra_agent.node import facts as node
+from orchestra_agent.server.autoscaling.reporter import LoadReporter
+from orchestra_agent.server.autoscaling.simulated import Load, SimulatedSampler, idle
+from orchestra_agent.server.monitoring.history_readings import named_reading
+from orchestra_agent.simulation.pods import SimulatedPods
+
+if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+
+CAPACITY: Mapping[str, str] = {"cpu": "32", "memory": "128Gi", "pods": "250"}
+# Agents that connect at the same time. With all at once, benchmarks would measure handshakes.
+_DIAL_AT_ONCE = 10
+_IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
+# The start of the range that RFC 2544 sets aside for benchmarks.
+_FIRST_ADDRESS = IPv4Address("198.18.0.1")
+_TOKEN_SECONDS = 3.0
+# The conditions of a healthy node, but for that of its pod network.
+_CONDITIONS = {
+    **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
+    **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
+}
+
+
+def address_of(number: int) -> str:
+    """The address of the simulated node with this number."""
+    return str(_FIRST_ADDRESS + number)
+
+
+class SimulatedAgent:
+    """One simulated agent: a SessionHandler without a machine.
+
+    master: the masters' addresses, with commas between them. pods: those of an earlier agent of the node.
+    handshakes: is held while it connects, so that the agents of one process do not stall each other.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        address: str,
+        master: str,
+        *,
+        clock: Clock | None = None,
+        pods: SimulatedPods | None = None,
+        handshakes: asyncio.Semaphore | None = None,
+    ) -> None:
+        self.name = name
+        self.address = address
+        self.session = MasterSession(
+            master.split(","), self, dial=self._dial, doubted=lambda stub: channel_of(stub).doubted()
+        )
+        # Its certificate, once it has joined a secure cluster.
+        self.tls: Tls | None = None
+        self.pods = pods or SimulatedPods(name, address)
+        # For benchmarks: the connections that it has opened, and when a session was last complete, by the
+        # monotonic clock.
+        self.connections = self.synced_ns = 0
+        self._clock = clock or SystemClock()
+        # What its containers use. It may be set at any time.
+        self.load: Load = idle
+        sampler = SimulatedSampler(self.pods.containers, self._load_now, self._clock)
+        self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
+        self._identity: Any = None
+        self._handshakes = handshakes or contextlib.nullcontext()
+        self._instance = os.urandom(8).hex()
+        # The pods that have been ordered, with the calls for their tokens.
+        self._starting: asyncio.Queue[tuple[core.Pod, Any]] = asyncio.Queue()
+        # The uids in the initial list of a session, while that arrives.
+        self._listed: set[str] | None = None
+        # When the current session began, by the loop's clock.
+        self._began = 0.0
+        self._bookmark = Bookmark()
+
+    async def run(self) -> None:
+        """Keeps the session, starts pods, and reports the loads of followed pods, until it is cancelled."""
+        await first_of(self.session.run(), self._loads.run(), self._start_pods())
+
+    async def join(self, owner: Channel) -> None:
+        """Gets a certificate, unless the cluster is open. owner: a connection by the peer rule."""
+        key = new_key()
+        try:
+            made = await stub_of(owner, _IDENTITY).Join(
+                identity.JoinRequest(name=self.name, public_key=public_key_of(key))
+            )
+        except CallError as error:
+            if error.code is not Code.UNIMPLEMENTED:
+                raise
+        else:
+            self.tls = Tls(made.authorities, made.certificate, key, server_name=CLUSTER_NAME)
+
+    @contextlib.asynccontextmanager
+    async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
+        async with open_channel(master, keepalive=AGENT_KEEPALIVE, tls=self.tls) as channel:
+            async with self._handshakes:
+                await channel.connected()
+            self.connections += 1
+            yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
+
+    def register(self) -> wire.Register:
+        """Registers with a fixed capacity."""
+        self._listed, self._began = set(), asyncio.get_running_loop().time()
+        labels = {"orchestra.dev/runtime": "simulated", "kubernetes.io/hostname": self.name}
+        labels[NETWORK_LABEL] = PODS
+        info = core.NodeSystemInfo(operatingSystem="linux", architecture="amd64", kubeletVersion="simulated")
+        found = wire.Register(
+            name=self.name,
+            instance=self._instance,
+            labels=labels,
+            node_info=info,
+            follows_loads=True,
+            takes_tokens=True,
+            bookmark=self._bookmark.start_session(),
+            pods=self.pods.reports(),
+            conditions=self._conditions(),
+            addresses=node.addresses(self.name, self.address),
+            pod_cidrs=filter(None, [self.pods.cidr]),
+        )
+        for resource, quantity in node.quantities(CAPACITY).items():
+            found.capacity[resource].CopyFrom(quantity)
+            found.allocatable[resource].CopyFrom(quantity)
+        return found
+
+    def _conditions(self) -> list[core.NodeCondition]:
+        holding = {**_CONDITIONS, POD_NETWORK: bool(self.pods.cidr)}
+        return [
+            core.NodeCondition(
+                type=kind, status=str(holds), reason="Simulated", message="the node is simulated"
+            )
+            for kind, holds in holding.items()
+        ]
+
+    def heartbeat(self) -> wire.Heartbeat:
+        """Reports an idle machine."""
+        return wire.Heartbeat(cpu_millis=100, memory_bytes=1 << 30, pods=len(self.pods.running))
+
+    async def orders(self, orders: wire.Orders) -> None:
+        """Runs or ends pods, and takes the node's own range of addresses. Ignores all else."""
+        self._bookmark.begin(orders)
+        for order in orders.orders:
+            ordered = order.object
+            match ordered.WhichOneof("object"):
+                case "pod":
+                    self._pod(ordered.pod, order.removed, has_token=bool(order.token))
+                case "keeps_pods" if self._listed is not None:
+                    self._listed.update(self.pods.manifests)
+                case "node_network" if ordered.node_network.name == self.name:
+                    self._own_network(ordered.node_network)
+        self._bookmark.end(orders)
+        if orders.synced:
+            self.synced_ns = self._clock.monotonic_ns()
+            if self._listed is not None:
+                for uid in self.pods.manifests.keys() - self._listed:
+                    self.pods.remove(uid)
+                self._listed = None
+
+    def _own_network(self, network: wire.NodeNetwork) -> None:
+        if network.pod_cidrs and network.pod_cidrs[0] != self.pods.cidr:
+            self.pods.cidr = network.pod_cidrs[0]
+            self.session.outbox.report_node(wire.NodeReport(conditions=self._conditions()))
+
+    def _pod(self, pod: core.Pod, removed: bool, *, has_token: bool) -> None:
+        metadata = pod.metadata
+        uid = metadata.uid
+        if self._listed is not None and not removed:
+            self._listed.add(uid)
+        if removed:
+            self.pods.remove(uid)
+        elif metadata.HasField("deletionTimestamp"):
+            report = self.pods.remove(uid) or wire.PodReport(
+                namespace=metadata.namespace, name=metadata.name, uid=uid, status=pod.status
+            )
+            report.finished = True
+            self.session.outbox.report(report)
+        elif uid not in self.pods.manifests:
+            self.pods.manifests[uid] = pod.SerializeToString()
+            self._starting.put_nowait((pod, None if has_token else self._ask_for_token(pod)))
+
+    def _ask_for_token(self, pod: core.Pod) -> Any:
+        """Begins the call for a new pod's token, as a real agent does. None in an open cluster."""
+        if self.tls is None or self.session.stub is None:
+            return None
+        metadata = pod.metadata
+        request = identity.TokenRequest(
+            namespace=metadata.namespace,
+            service_account=account_of(pod),
+            pod=metadata.name,
+            pod_uid=metadata.uid,
+            automatic=True,
+        )
+        channel = channel_of(self.session.stub)
+        if self._identity is None or channel_of(self._identity) is not channel:
+            self._identity = stub_of(channel, _IDENTITY)
+        return self._identity.CreateToken(request, timeout=_TOKEN_SECONDS)
+
+    async def _start_pods(self) -> None:
+        """Starts each pod when the call for its token has ended, whatever the answer."""
+        while True:
+            pod, token_call = await self._starting.get()
+            if token_call is not None:
+                await token_call.code()
+            if pod.metadata.uid in self.pods.manifests:
+                report, events = self.pods.start(pod, self._clock.wall_ns())
+                self.session.outbox.report(report)
+                for event in events:
+                    self.session.outbox.record(event)
+
+    def drained(self, uid: str) -> None:
+        """Nothing to do: deleted pods are gone at once."""
+
+    def reboot(self, order: wire.Reboot) -> None:
+        """A simulated node has no machine, and does not offer reboots."""
+
+    def follow_loads(self, uids: Sequence[str]) -> None:
+        """Reports `load` for these pods, as a real agent reports what it measures."""
+        self._loads.follow(uids)
+
+    def ask_loads(self, query: wire.LoadQuery) -> None:
+        """Reports what followed pods use."""
+        self._loads.answer(query)
+
+    def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
+        return self.load(pod, container)
+
+    def ask_idle(self, query: wire.IdleQuery) -> None:
+        """Answers that this node has carried no connection in this session."""
+        idle_ms = int((asyncio.get_running_loop().time() - self._began) * 1000)
+        self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
+
+    def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
+        """Answers the history's question, as a real agent does. For all else callers time out."""
+        if order.measure.detail == metrics.READINGS:
+            stub.PushUsage(
+                wire.UsageReport(id=order.measure.id, readings=self._readings()), timeout=_TOKEN_SECONDS
+            )
+
+    def _readings(self) -> Iterator[metrics.Reading]:
+        for uid in self.pods.running:
+            pod = core.Pod.FromString(self.pods.manifests[uid])
+            reading = named_reading(pod)
+            loads = [self.load(pod, each.name) for each in pod.spec.containers]
+            reading.cores, reading.memory_bytes = (
+                sum(it[0] for it in loads) / 1000,
+                sum(it[1] for it in loads),
+            )
+            yield reading
+
+
+async def run_simulated(
+    master: str, count: int, prefix: str = "sim-", *, ready: asyncio.Event | None = None
+) -> None:
+    """Runs `count` agents until cancelled. ready: is set once all have received their orders."""
+    agents = [SimulatedAgent(f"{prefix}{i}", address_of(i), master) for i in range(count)]
+    await run_agents(agents, master.partition(",")[0], ready=ready)
+
+
+async def run_agents(
+    agents: Sequence[SimulatedAgent], master: str, *, ready: asyncio.Event | None = None
+) -> None:
+    """Runs agents until cancelled. Those without a certificate first join at `master`."""
+    dialling = asyncio.Semaphore(_DIAL_AT_ONCE)
+
+    async def dial(agent: SimulatedAgent) -> None:
+        async with dialling:
+            if agent.tls is None:
+                await agent.join(owner)
+            tasks.create_task(agent.run(), name=agent.name)
+            await agent.session.synced.wait()
+
+    async with open_channel(master) as owner, asyncio.TaskGroup() as tasks:
+        await asyncio.gather(*(dial(agent) for agent in agents))
+        if ready is not None:
+            ready.set()

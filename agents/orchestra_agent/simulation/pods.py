@@ -1,0 +1,176 @@
+"""The pods of one simulated node: their addresses, statuses and events.
+
+The real state machine derives a status once for each pod template, and every pod gets a stamped copy.
+Simulated nodes share the processor with the masters that they load, so a pod has to cost little.
+"""
+
+import os
+from collections.abc import Iterator
+from functools import lru_cache
+from ipaddress import ip_network
+from typing import NamedTuple
+
+from orchestra.base.clock import SystemClock
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.pods.readiness import AGENT_CONDITIONS
+from orchestra.objects.times import ns_of
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra_agent.pod_model.lifecycle import events, instructions
+from orchestra_agent.pod_model.lifecycle.machine import PodMachine
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
+from orchestra_agent.pod_model.lifecycle.status import StatusFacts, container_id, status_of
+from orchestra_agent.pod_model.spec.container_ports import own_ports
+from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.server.autoscaling.simulated import Running
+
+# The first address of a range names the network, and the second is the node's bridge.
+_FIRST_HOST = 2
+
+
+class SimulatedPods:
+    """What a node has been ordered to run. It keeps messages encoded, which takes a third of the memory."""
+
+    def __init__(self, node: str, address: str) -> None:
+        self._node = node
+        self._address = address
+        # The node's range of pod addresses. Until it has one, pods get the node's address.
+        self.cidr = ""
+        # By uid: the manifests of all pods, and the reports of those that run.
+        self.manifests: dict[str, bytes] = {}
+        self.running: dict[str, bytes] = {}
+        # The number of pods that it has ever started.
+        self.started = 0
+        self._addresses: dict[str, str] = {}
+        self._last_host = _FIRST_HOST - 1
+
+    def reports(self) -> list[wire.PodReport]:
+        """The reports of all pods that run."""
+        return [wire.PodReport.FromString(each) for each in self.running.values()]
+
+    def start(self, pod: core.Pod, now_ns: int) -> tuple[wire.PodReport, list[core.Event]]:
+        """Makes a pod run and be ready. Returns its report, and the events that its start causes."""
+        metadata = pod.metadata
+        seconds = now_ns // NS_PER_SECOND
+        uid = metadata.uid
+        model = _model_of(pod)
+        report = wire.PodReport(namespace=metadata.namespace, name=metadata.name, uid=uid)
+        status = report.status
+        status.CopyFrom(model.status)
+        status.hostIP = status.hostIPs[0].ip = self._address
+        status.podIP = status.podIPs[0].ip = address = self._take_address(pod)
+        status.startTime.seconds = pod.status.startTime.seconds or seconds
+        for condition in status.conditions:
+            condition.lastTransitionTime.seconds = seconds
+        status.conditions.extend(each for each in pod.status.conditions if each.type not in AGENT_CONDITIONS)
+        for container in (*status.initContainerStatuses, *status.containerStatuses):
+            _stamp_container(container, uid, address, seconds)
+        self.started += 1
+        self.running[uid] = report.SerializeToString()
+        return report, [self._event(each, report, seconds) for each in model.events]
+
+    def remove(self, uid: str) -> wire.PodReport | None:
+        """Forgets a pod. Returns its last report, if it ran."""
+        self.manifests.pop(uid, None)
+        self._addresses.pop(uid, None)
+        report = self.running.pop(uid, None)
+        return None if report is None else wire.PodReport.FromString(report)
+
+    def containers(self, uid: str) -> Iterator[Running]:
+        """The running containers of a pod."""
+        if uid in self.running:
+            pod = core.Pod.FromString(self.manifests[uid])
+            status = wire.PodReport.FromString(self.running[uid]).status
+            for each in (*status.initContainerStatuses, *status.containerStatuses):
+                if each.state.HasField("running"):
+                    yield pod, each.name, 1, ns_of(each.state.running.startedAt)
+
+    def _take_address(self, pod: core.Pod) -> str:
+        """The next free address of the range, or else the node's."""
+        if self.cidr and not pod.spec.hostNetwork:
+            network = _network(self.cidr)
+            hosts = network.num_addresses - _FIRST_HOST - 1
+            for _ in range(hosts if len(self._addresses) < hosts else 0):
+                self._last_host = _FIRST_HOST + (self._last_host + 1 - _FIRST_HOST) % hosts
+                address = str(network.network_address + self._last_host)
+                if address not in self._addresses.values():
+                    self._addresses[pod.metadata.uid] = address
+                    return address
+        return self._address
+
+    def _event(self, model: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
+        event = core.Event()
+        event.CopyFrom(model)
+        metadata = event.metadata
+        pod = event.involvedObject
+        metadata.namespace, metadata.name = about.namespace, f"{about.name}.{os.urandom(8).hex()}"
+        pod.namespace = about.namespace
+        pod.name = about.name
+        pod.uid = about.uid
+        event.source.host = event.reportingInstance = self._node
+        event.firstTimestamp.seconds = event.lastTimestamp.seconds = seconds
+        return event
+
+
+_network = lru_cache(maxsize=8192)(ip_network)
+
+
+def _stamp_container(container: core.ContainerStatus, uid: str, address: str, seconds: int) -> None:
+    container.containerID = container_id(uid, container.name, 1)
+    state = container.state
+    if state.HasField("running"):
+        state.running.startedAt.seconds = seconds
+    elif state.HasField("terminated"):
+        state.terminated.startedAt.seconds = state.terminated.finishedAt.seconds = seconds
+        state.terminated.containerID = container.containerID
+    for port in container.ports:
+        port.hostIP = address
+
+
+class _Model(NamedTuple):
+    """The status and the events of any pod of one template."""
+
+    status: core.PodStatus
+    events: list[core.Event]
+
+
+def _model_of(pod: core.Pod) -> _Model:
+    spec = core.PodSpec()
+    spec.CopyFrom(pod.spec)
+    spec.ClearField("nodeName")
+    return _model(spec.SerializeToString(deterministic=True), pod.metadata.generation)
+
+
+@lru_cache(maxsize=4096)
+def _model(spec: bytes, generation: int) -> _Model:
+    """Takes a pod through the real state machine, in which every step succeeds."""
+    pod = core.Pod(spec=core.PodSpec.FromString(spec))
+    pod.metadata.generation = generation
+    now_ns = NS_PER_SECOND
+    now = events.Moment(now_ns, now_ns)
+    correlator = EventCorrelator("", SystemClock())
+    recorded = []
+    machine = PodMachine(plan_of(pod, BackoffPlan()))
+    machine.begin(now)
+    pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)
+    while pending:
+        match pending.pop(0):
+            case instructions.Start() as start:
+                pending += machine.step(events.Started(start.container, start.run, now_ns), now)
+                state = machine.state.container(start.container)
+                if state is not None and state.plan.init_only:
+                    pending += machine.step(events.Exited(start.container, start.run, 0, 0, now_ns), now)
+            case instructions.StartProbes() as probes:
+                state = machine.state.container(probes.container)
+                for kind, plan in state.plan.probes.items() if state is not None else ():
+                    for _ in range(plan.success_threshold):
+                        result = events.ProbeResult(probes.container, probes.run, kind, True)
+                        pending += [i for i in machine.step(result, now) if not isinstance(i, type(probes))]
+            case instructions.RunHook() as hook:
+                pending += machine.step(events.PostStartDone(hook.container, hook.run), now)
+            case instructions.RecordEvent() as event:
+                recorded.append(correlator.event(pod, event))
+            case _:
+                pass
+    facts = StatusFacts("", own_ports(pod, ""))
+    return _Model(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

@@ -1,0 +1,91 @@
+"""The folders of provisioned volumes on the node's disks."""
+
+import asyncio
+import os
+from pathlib import Path
+
+from orchestra.base.log import get_logger
+from orchestra.objects import volumes
+from orchestra.pb import storage
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.tree_removal import mounts_below, remove_tree
+from orchestra_agent.runtime.spawner import mountinfo
+from orchestra_agent.volumes.failures import VolumeFailure
+
+log = get_logger("agent.volumes")
+
+# Any user of a container may write.
+_DATA_MODE = 0o777
+
+
+def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
+    """Returns the data folder of a volume that was provided. Raises: VolumeFailure if it is gone."""
+    path = data_dir.absolute() / volumes.home_of(volume) / volumes.DATA_FOLDER
+    if not path.is_dir():
+        raise VolumeFailure(
+            f"{path} is missing: mount its disk, restore the folder, or make an empty one to start over"
+        )
+    return path
+
+
+class DiskFolders:
+    """Makes and erases volumes on the real disks, as `keeper.Folders` describes.
+
+    `are_mounted` says that containers get their volumes by mounts. No other user then has to reach a volume's
+    directory, so it is closed to them.
+    """
+
+    def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
+        self._data_dir = data_dir.absolute()
+        self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
+        # At most one thread provides and one erases, so that many volumes leave threads to the pods.
+        self._providing = asyncio.Lock()
+        self._erasing = asyncio.Lock()
+
+    async def provide(self, volume: storage.PersistentVolume) -> bool:
+        """Makes a new volume's folder and sets its size. Returns whether a quota enforces the size."""
+        async with self._providing:
+            return await asyncio.to_thread(self._provide, volume)
+
+    async def erase(self, volume: storage.PersistentVolume) -> None:
+        """Removes a volume's directory with all that is in it, unless something is mounted there."""
+        async with self._erasing:
+            await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
+
+    def _provide(self, volume: storage.PersistentVolume) -> bool:
+        from orchestra_agent.volumes.persistent_volumes.quota import limit_folder
+
+        if volumes.PROVIDED not in volume.metadata.annotations:
+            self._make(self._data_dir / volumes.home_of(volume))
+        data = existing_data(self._data_dir, volume)
+        data.parent.chmod(self._home_mode)
+        return limit_folder(data, volumes.storage_bytes(volume.spec.capacity))
+
+    def _make(self, home: Path) -> None:
+        if home.parent == self._data_dir / volumes.VOLUMES_FOLDER:
+            home.parent.mkdir(mode=DATA_DIR_MODE, exist_ok=True)
+        elif not home.parent.is_dir():
+            # The folder is not made here: its disk may not be mounted, and the data would fill another disk.
+            raise VolumeFailure(f"this node has no folder {home.parent}, which the volume's class names")
+        home.mkdir(mode=self._home_mode, exist_ok=True)
+        data = home / volumes.DATA_FOLDER
+        data.mkdir(exist_ok=True)
+        if not os.listdir(data):
+            data.chmod(_DATA_MODE)
+        # After a power cut, a folder that was reported must be there.
+        for folder in (data, home, home.parent, self._data_dir):
+            SystemDisk().sync_directory(folder)
+
+
+def _erase(home: Path) -> None:
+    if not os.path.lexists(home):
+        return
+    if mounted := mounts_below(home.resolve()):
+        point = mountinfo.printable(mounted[0])
+        raise VolumeFailure(f"{home} is not erased while something is mounted at {point}")
+    log.info("erasing a volume", folder=home)
+    remove_tree(home)
+    if os.path.lexists(home):
+        raise VolumeFailure(f"the agent may not erase all of {home}: remove it by hand")
+    SystemDisk().sync_directory(home.parent)

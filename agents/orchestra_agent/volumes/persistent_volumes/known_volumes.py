@@ -1,0 +1,159 @@
+"""Keeps the newest account that this node has heard of each of its volumes, and tells masters that lack it.
+
+So a store that was restored from an old backup learns where the data is. The account of a volume that has
+left or was erased stays for a while too, since it says why the folder is gone.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.base.log import get_logger
+from orchestra.objects import volumes
+from orchestra.objects.volumes.versions import version_of
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import storage
+from orchestra.store.persistence.disk import SystemDisk, replace_file
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+log = get_logger("agent.volumes")
+
+FOLDER: Final = "held"
+_SUFFIX: Final = ".volume"
+# So many accounts of volumes without a folder here are kept.
+_GONE_MAX: Final = 256
+_RETRY_SECONDS: Final = 30.0
+
+
+def _gist(volume: storage.PersistentVolume) -> object:
+    """The parts of a volume whose change is worth a write to the disk."""
+    its = volume.metadata
+    return (
+        its.uid,
+        its.HasField("deletionTimestamp"),
+        volumes.is_to_erase(volume),
+        version_of(volume),
+        volume.spec,
+    )
+
+
+class HeldVolumes:
+    """Fills `held` and `erased` of the catalog.
+
+    Call `load` before any pod starts, and give `run` to a supervisor.
+    """
+
+    def __init__(
+        self, node: str, data_dir: Path, catalog: VolumeCatalog, report: Callable[[wire.VolumeReport], None]
+    ) -> None:
+        self._node = node
+        self._data_dir = data_dir
+        self._catalog = catalog
+        self._report = report
+        self._folder = data_dir / FOLDER
+        # The master's list, and each volume of it, as they were last looked at.
+        self._list: object = None
+        self._seen: dict[str, storage.PersistentVolume] = {}
+        self._unsaved: set[str] = set()
+        self._changed = asyncio.Event()
+        catalog.subscribe(self._compare)
+
+    def load(self) -> None:
+        """Reads the accounts from the disk. It blocks."""
+        for path in self._folder.glob(f"*{_SUFFIX}"):
+            try:
+                volume = storage.PersistentVolume.FromString(path.read_bytes())
+            except (OSError, DecodeError) as error:
+                log.warning("cannot read what this node knew of a volume", file=path, why=error)
+                continue
+            if volume.metadata.name == path.stem and volumes.node_of(volume):
+                self._catalog.held[path.stem] = volume
+
+    def _home(self, volume: storage.PersistentVolume) -> Path:
+        return self._data_dir / volumes.home_of(volume)
+
+    def _has_data(self, volume: storage.PersistentVolume) -> bool:
+        return os.path.isdir(self._home(volume) / volumes.DATA_FOLDER)
+
+    def _compare(self) -> None:
+        catalog = self._catalog
+        if not catalog.is_current:
+            return
+        if self._list is not catalog.volumes:
+            self._list = catalog.volumes
+            for name in sorted(catalog.held.keys() - catalog.volumes.keys()):
+                if not volumes.is_to_erase(catalog.held[name]):
+                    self._tell(name)
+        before, self._seen = self._seen, dict(catalog.volumes)
+        for name, volume in self._seen.items():
+            if before.get(name) is not volume:
+                self._heard(name, volume)
+
+    def _heard(self, name: str, volume: storage.PersistentVolume) -> None:
+        catalog = self._catalog
+        held = self._catalog.held.get(name)
+        catalog.erased.discard(name)
+        if held and volumes.is_to_erase(held):
+            if held.metadata.uid == volume.metadata.uid and not self._has_data(held):
+                catalog.erased.add(name)
+                return
+            # The data is still there, or back from a backup, and the master's word on it counts.
+            del catalog.held[name]
+            held = None
+        if catalog.is_outdated(name):
+            self._tell(name)
+        elif volumes.PROVIDED in volume.metadata.annotations and (
+            held or self._node in volumes.holders(volume)
+        ):
+            catalog.held[name] = volume
+            if held is None or _gist(held) != _gist(volume):
+                self._unsaved.add(name)
+                self._changed.set()
+            if held is None:
+                self._forget_oldest()
+
+    def _tell(self, name: str) -> None:
+        held = self._catalog.held[name]
+        self._report(
+            wire.VolumeReport(name=name, uid=held.metadata.uid, held=held, has_data=self._has_data(held))
+        )
+
+    def _forget_oldest(self) -> None:
+        held = self._catalog.held
+        listed = self._catalog.volumes
+        if len(held) - len(listed) > _GONE_MAX:
+            gone = [
+                name for name in held if name not in listed and not os.path.exists(self._home(held[name]))
+            ]
+            for name in sorted(gone, key=lambda name: held[name].metadata.creationTimestamp.seconds)[
+                :-_GONE_MAX
+            ]:
+                del held[name]
+                self._unsaved.add(name)
+
+    async def run(self) -> None:
+        """Saves what has changed, until it is cancelled. A full disk delays that, and nothing else."""
+        while True:
+            await self._changed.wait()
+            name = min(self._unsaved)
+            self._unsaved.remove(name)
+            try:
+                await asyncio.to_thread(self._save, name, self._catalog.held.get(name))
+            except OSError as error:
+                log.warning("cannot save what this node knows of a volume", volume=name, why=error)
+                self._unsaved.add(name)
+                await asyncio.sleep(_RETRY_SECONDS)
+            if not self._unsaved:
+                self._changed.clear()
+
+    def _save(self, name: str, volume: storage.PersistentVolume | None) -> None:
+        path = self._folder / f"{name}{_SUFFIX}"
+        if volume is None:
+            path.unlink(missing_ok=True)
+            return
+        self._folder.mkdir(0o700, exist_ok=True)
+        replace_file(SystemDisk(), path, volume.SerializeToString())

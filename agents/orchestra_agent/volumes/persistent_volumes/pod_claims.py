@@ -1,0 +1,200 @@
+"""Provides the volumes of one pod that outlive it: those of claims, and NFS exports.
+
+The pod's directory has only a symlink to each, so that removing the directory removes no data.
+"""
+
+import contextlib
+import os
+import stat
+from collections.abc import Callable
+from dataclasses import field
+from pathlib import Path
+
+from orchestra.base.records import dataclass
+from orchestra.objects import volumes
+from orchestra.pb import core, storage
+from orchestra_agent.pod_model.spec.configs import NotKnownYet
+from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.folders import existing_data
+from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeAccess:
+    """What the agent gives a pod so that it can use persistent volumes."""
+
+    catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
+    # The path of the spawner's mount namespace, as LocalRuntime gives it.
+    mount_namespace: str = ""
+    # Records an event about the pod, with a reason and a message.
+    record: Callable[[str, str], None] = lambda reason, message: None
+
+
+def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:
+    """Returns the volume of a pod's claim, if the pod may start with it.
+
+    Raises: VolumeFailure, NotKnownYet.
+    """
+    claim = catalog.claims.get((pod.metadata.namespace, name))
+    title = f'persistentvolumeclaim "{name}"'
+    if claim is None:
+        raise VolumeFailure(f"{title} not found")
+    if volumes.is_foreign(claim, pod):
+        raise VolumeFailure(f"{title} was not created for this pod")
+    volume = catalog.volume_of(pod.metadata.namespace, name)
+    if volume is None:
+        raise VolumeFailure(f"{title} is not bound")
+    if catalog.is_outdated(volume.metadata.name):
+        raise VolumeFailure(OUTDATED)
+    if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
+        raise VolumeFailure(why)
+    if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
+        raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
+    if "ReadWriteOncePod" in claim.spec.accessModes and catalog.users(volume.metadata.name) - {
+        pod.metadata.uid
+    }:
+        raise VolumeFailure(f"{title} is ReadWriteOncePod, and another pod uses it")
+    if volumes.is_provisioned(volume):
+        if volumes.node_of(volume) != node:
+            raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
+        if volumes.PROVIDED not in volume.metadata.annotations:
+            why = catalog.failures.get(volume.metadata.name, "")
+            raise VolumeFailure(why) if why else NotKnownYet(f"the folder of {title} is being made")
+    return volume
+
+
+class PersistentVolumes:
+    """The persistent volumes of one pod.
+
+    `take` runs in the event loop, so that no order can come between checking a volume and using it. `provide`
+    blocks.
+    """
+
+    def __init__(
+        self, pod: core.Pod, directory: PodDirectory, access: VolumeAccess, spawner_root: str
+    ) -> None:
+        self._pod = pod
+        self._directory = directory
+        self._access = access
+        self._catalog = access.catalog
+        self._spawner_root = spawner_root
+        self._bound: dict[str, storage.PersistentVolume] = {}
+        self._shared: set[str] = set()
+        self._formatted: list[Path] = []
+
+    def take(self, node: str) -> None:
+        """Makes the pod a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
+        pod = self._pod
+        was_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
+        self._bound = {
+            name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
+        }
+        names = {volume.metadata.name for volume in self._bound.values()}
+        self._catalog.use(pod.metadata.uid, names)
+        self._shared = {name for name in names - was_first if len(self._catalog.users(name)) > 1}
+
+    def resume(self) -> None:
+        """Makes the pod a user of the volumes that an earlier agent has provided."""
+        with contextlib.suppress(FileNotFoundError):
+            self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
+
+    def report(self) -> None:
+        """Records an event for each device that `provide` has formatted."""
+        while self._formatted:
+            self._access.record(
+                "Formatted", f"made a file system on {self._formatted.pop()}, which was blank"
+            )
+
+    def provide(self, wanted: core.Volume, group: int) -> None:
+        """Makes a volume ready, and links it into the pod's directory.
+
+        `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
+        """
+        if wanted.volumeSource.HasField("nfs"):
+            volume = storage.PersistentVolume()
+            volume.spec.persistentVolumeSource.nfs.CopyFrom(wanted.volumeSource.nfs)
+        else:
+            volume = self._bound[volumes.claim_name(self._pod, wanted)]
+            (self._directory.used / volume.metadata.name).mkdir(parents=True, exist_ok=True)
+        _check_mode(self._pod, wanted.name, volume.spec.volumeMode)
+        path = self._path(volume, wanted.name)
+        is_writable = (
+            not wanted.volumeSource.persistentVolumeClaim.readOnly and "ro" not in volume.spec.mountOptions
+        )
+        is_folder = volume.spec.persistentVolumeSource.HasField("local") and volume.spec.volumeMode != "Block"
+        # A running program may depend on the modes that it has given its files.
+        if group >= 0 and is_writable and is_folder and volume.metadata.name not in self._shared:
+            from orchestra_agent.volumes.files.ownership import give_to_group
+
+            trusts_top = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
+            seen_from = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
+            give_to_group(Path(f"{seen_from}{path}"), group, trusts_top=trusts_top)
+        link = self._directory.link(wanted.name)
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(path)
+
+    def _path(self, volume: storage.PersistentVolume, name: str) -> Path:
+        source = volume.spec.persistentVolumeSource
+        if volumes.is_provisioned(volume):
+            return self._visible(existing_data(self._directory.data_dir, volume))
+        if source.HasField("nfs"):
+            return self._mount(volume, name)
+        if source.HasField("hostPath"):
+            path = provide_host_path(source.hostPath)
+        elif source.HasField("local"):
+            path = Path("/", source.local.path)
+        else:
+            kind = source.ListFields()[0][0].name
+            raise VolumeFailure(f"this node does not support {kind}: use local, hostPath or nfs")
+        is_device = stat.S_ISBLK(path.stat().st_mode)
+        if volume.spec.volumeMode == "Block":
+            if not is_device:
+                raise VolumeFailure(f"{path} is not a block device")
+            return path
+        return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
+
+    def _visible(self, path: Path) -> Path:
+        path = path.resolve()
+        check_visible(path, self._spawner_root)
+        return path
+
+    def _mount(self, volume: storage.PersistentVolume, name: str) -> Path:
+        from orchestra_agent.volumes.persistent_volumes import system_mounts
+
+        mounts = system_mounts.SystemMounts(self._spawner_root, self._access.mount_namespace)
+        source = volume.spec.persistentVolumeSource
+        options = volume.spec.mountOptions
+        if source.HasField("nfs"):
+            arguments = system_mounts.nfs_arguments(source.nfs, options)
+        else:
+            device = Path("/", source.local.path)
+            if "ro" not in options and system_mounts.format_if_blank(device, source.local.fsType or "ext4"):
+                self._formatted.append(device)
+            arguments = system_mounts.mount_arguments(source.local.fsType, str(device), options)
+        point = self._directory.mounts(self._pod) / name
+        mounts.mount(arguments, point)
+        return point
+
+    def unmount(self) -> None:
+        """Detaches the pod's NFS exports and devices.
+
+        It blocks, but does not contact any NFS server, since that may be gone. Raises: OSError.
+        """
+        folder = Path(f"{self._spawner_root}{self._directory.mounts(self._pod)}")
+        with contextlib.suppress(FileNotFoundError):
+            # Removing a mount point from another namespace detaches its mounts. Source: mount_namespaces(7).
+            for name in os.listdir(folder):
+                (folder / name).rmdir()
+            folder.rmdir()
+
+
+def _check_mode(pod: core.Pod, name: str, mode: str) -> None:
+    wrong, right = ("volumeMounts", "volumeDevices") if mode == "Block" else ("volumeDevices", "volumeMounts")
+    for container in (*pod.spec.initContainers, *pod.spec.containers):
+        if any(each.name == name for each in getattr(container, wrong)):
+            raise VolumeFailure(
+                f"its volumeMode is {mode or 'Filesystem'}: name it in {right}, not in {wrong}"
+            )

@@ -1,0 +1,126 @@
+"""Makes, resizes and erases the provisioned volumes that this node holds, and reports it.
+
+It erases only on a master's order. A volume that the master does not list stays as it is.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.log import get_logger
+from orchestra.objects import volumes
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import storage
+from orchestra_agent.volumes.failures import VolumeFailure, in_words
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+log = get_logger("agent.volumes")
+
+_RETRY_MS = 500
+_RETRY_MAX_MS = 30_000
+
+
+class Folders(Protocol):
+    """What the keeper needs of the node's disks.
+
+    Both methods are safe to repeat. They raise VolumeFailure and OSError.
+    """
+
+    async def provide(self, volume: storage.PersistentVolume) -> bool:
+        """Makes a new volume's folder and sets its size. Returns whether the file system enforces it."""
+        ...
+
+    async def erase(self, volume: storage.PersistentVolume) -> None:
+        """Removes the volume's directory, with its data, copies and snapshots."""
+        ...
+
+
+class VolumeKeeper:
+    """Provides or erases each volume as the catalog demands, and tries again after a failure.
+
+    Give `run` to a supervisor.
+    """
+
+    def __init__(
+        self, node: str, catalog: VolumeCatalog, folders: Folders, report: Callable[[wire.VolumeReport], None]
+    ) -> None:
+        self._node = node
+        self._catalog = catalog
+        self._folders = folders
+        self._report = report
+        # For each volume, the object whose work is done. Every order, also one of a new session, brings a new
+        # object, and so makes the work due again.
+        self._done: dict[str, storage.PersistentVolume] = {}
+        self._busy: set[str] = set()
+        self._changed = asyncio.Event()
+        catalog.subscribe(self._changed.set)
+
+    async def run(self) -> None:
+        """Starts a task for each volume that has work due, until it is cancelled.
+
+        Each volume has its own task, so that a long erasure delays no new volume.
+        """
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                self._changed.clear()
+                self._done = {
+                    name: each for name, each in self._done.items() if name in self._catalog.volumes
+                }
+                for name in self._catalog.volumes:
+                    if name not in self._busy and self._due(name) is not None:
+                        self._busy.add(name)
+                        tasks.create_task(self._work(name)).add_done_callback(partial(self._ended, name))
+                await self._changed.wait()
+
+    def _ended(self, name: str, _: object) -> None:
+        self._busy.discard(name)
+        self._catalog.failures.pop(name, None)
+        self._changed.set()
+
+    def _due(self, name: str) -> storage.PersistentVolume | None:
+        volume = self._catalog.volumes.get(name)
+        if volume is None or not self._catalog.is_current or self._done.get(name) is volume:
+            return None
+        if self._catalog.is_outdated(name):
+            return None
+        if volumes.is_to_erase(volume):
+            is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
+        else:
+            is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
+        return volume if is_due else None
+
+    async def _work(self, name: str) -> None:
+        backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
+        while (volume := self._due(name)) is not None:
+            try:
+                await self._carry_out(volume)
+            except (VolumeFailure, OSError) as error:
+                if self._catalog.failures.get(name) != (why := in_words(error)):
+                    self._catalog.fail(name, why)
+                    log.warning("a volume has failed", volume=name, why=why)
+                    self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
+                await self._wait_for_order(volume, backoff.next_ms() / 1000)
+            else:
+                self._done[name] = volume
+
+    async def _wait_for_order(self, volume: storage.PersistentVolume, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._catalog.wait_for(
+                    lambda: self._catalog.volumes.get(volume.metadata.name) is not volume
+                )
+
+    async def _carry_out(self, volume: storage.PersistentVolume) -> None:
+        report = wire.VolumeReport(name=volume.metadata.name, uid=volume.metadata.uid)
+        if volumes.is_to_erase(volume):
+            await self._folders.erase(volume)
+            report.erased = True
+        elif why := self._catalog.why_erased(volume.metadata.name):
+            raise VolumeFailure(why)
+        else:
+            report.has_quota = await self._folders.provide(volume)
+            report.provided = volume.spec.capacity["storage"].string
+        self._report(report)

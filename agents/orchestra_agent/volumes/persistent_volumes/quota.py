@@ -1,0 +1,110 @@
+"""Limits a folder's size by a project quota, on XFS and ext4 that are mounted with `prjquota`.
+
+Source: quotactl(2), ioctl_xfs_fsgetxattr(2).
+"""
+
+import ctypes
+import errno
+import fcntl
+import os
+import stat
+import struct
+import zlib
+from pathlib import Path
+
+from orchestra_agent.node import user_ids
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files.walk import walk
+
+# quotactl_fd has this number on x86-64 and aarch64, since Linux 5.14.
+_QUOTACTL_FD = 443
+_GET_STATE = 0x5805
+_GET_QUOTA = 0x800007
+_SET_QUOTA = 0x800008
+_PROJECTS = 2
+# struct fs_quota_stat, of which only the flags matter.
+_STATE = struct.Struct("2xH124x")
+_PROJECTS_ENFORCED = 0x20
+# struct if_dqblk: hard and soft limit, used bytes, two limits of files, used files, two times, valid fields.
+_QUOTA = struct.Struct("8QI4x")
+_BLOCK_BYTES = 1024
+_BLOCK_LIMITS = 1
+# struct fsxattr: flags, two others, project, the rest.
+_ATTRIBUTES = struct.Struct("I8sI12s")
+_INHERITS = 0x200
+_GET_ATTRIBUTES = 0x801C581F
+_SET_ATTRIBUTES = 0x401C5820
+_NO_QUOTAS = (errno.ENOSYS, errno.ESRCH, errno.EINVAL, errno.EPERM, errno.EOPNOTSUPP)
+# The first project id that is used here. It is far above the numbers that people give to projects.
+_FIRST_PROJECT = 1 << 30
+_TRIES_MAX = 1000
+
+
+def limit_folder(folder: Path, size: int) -> bool:
+    """Limits a folder to `size` bytes, and returns whether it could.
+
+    It cannot where the file system, the kernel or the agent's rights allow no project quota. Raises: OSError,
+    VolumeFailure.
+    """
+    if user_ids.machine_user():
+        return False
+    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        if not _enforces_projects(fd):
+            return False
+        project = _attributes(fd)[2]
+        if project < _FIRST_PROJECT:
+            project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
+            # A volume that was moved or restored has files already. The folder itself comes last.
+            for path, found in walk(folder):
+                _join(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
+        blocks = -(-size // _BLOCK_BYTES)
+        _control(fd, _SET_QUOTA, project, _QUOTA.pack(blocks, blocks, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
+        return True
+    finally:
+        os.close(fd)
+
+
+def _control(fd: int, command: int, project: int, data: bytes) -> bytes:
+    buffer = ctypes.create_string_buffer(data, len(data))
+    numbers = map(ctypes.c_long, (_QUOTACTL_FD, fd, command << 8 | _PROJECTS, project))
+    if ctypes.CDLL(None, use_errno=True).syscall(*numbers, buffer) < 0:
+        raise OSError(ctypes.get_errno(), f"project quota: {os.strerror(ctypes.get_errno())}")
+    return buffer.raw
+
+
+def _enforces_projects(fd: int) -> bool:
+    try:
+        return bool(_STATE.unpack(_control(fd, _GET_STATE, 0, bytes(_STATE.size)))[0] & _PROJECTS_ENFORCED)
+    except OSError as error:
+        if error.errno in _NO_QUOTAS:
+            return False
+        raise
+
+
+def _unused_project(fd: int, start: int) -> int:
+    for step in range(_TRIES_MAX):
+        project = _FIRST_PROJECT + (start + step) % _FIRST_PROJECT
+        try:
+            files = _QUOTA.unpack(_control(fd, _GET_QUOTA, project, bytes(_QUOTA.size)))[5]
+        except FileNotFoundError:
+            # XFS answers ENOENT for a project that it has never seen.
+            return project
+        if not files:
+            # An earlier folder's limit must not stop files from joining.
+            _control(fd, _SET_QUOTA, project, _QUOTA.pack(0, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
+            return project
+    raise VolumeFailure("the file system has no unused project for a quota")
+
+
+def _attributes(fd: int) -> tuple[int, bytes, int, bytes]:
+    return _ATTRIBUTES.unpack(fcntl.ioctl(fd, _GET_ATTRIBUTES, bytes(_ATTRIBUTES.size)))
+
+
+def _join(path: str, project: int, flag: int) -> None:
+    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        flags, others, _, rest = _attributes(fd)
+        fcntl.ioctl(fd, _SET_ATTRIBUTES, _ATTRIBUTES.pack(flags | flag, others, project, rest))
+    finally:
+        os.close(fd)

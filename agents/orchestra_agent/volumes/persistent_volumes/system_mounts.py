@@ -1,0 +1,106 @@
+"""Mounts NFS exports and block devices with the system's own programs.
+
+The mounts are in the spawner's mount namespace and outside of pods' directories. So they end with the
+spawner, and nothing that removes a directory of the node can reach their files.
+"""
+
+import os
+import signal
+import subprocess
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+
+from orchestra.pb import core
+from orchestra_agent.node import user_ids
+from orchestra_agent.volumes.failures import VolumeFailure
+
+_MOUNT_SECONDS = 30
+_FORMAT_SECONDS = 900
+# A device counts as blank if this much is zero at both ends, where file systems, RAID and LUKS leave marks.
+_BLANK_BYTES = 4 << 20
+# Two pods of one claim may start together.
+_FORMATTING = threading.Lock()
+
+
+def nfs_arguments(source: core.NFSVolumeSource, options: Sequence[str]) -> list[str]:
+    """Returns the arguments of `mount` for an NFS export, without the mount point."""
+    server = (
+        f"[{source.server}]" if ":" in source.server and not source.server.startswith("[") else source.server
+    )
+    # `mount` must not retry: the agent does that itself, and says meanwhile what is wrong.
+    options = ["retry=0", *options, *(["ro"] if source.readOnly else [])]
+    return mount_arguments("nfs", f"{server}:{source.path}", options)
+
+
+def mount_arguments(kind: str, source: str, options: Sequence[str]) -> list[str]:
+    """Returns the arguments of `mount` for any file system, without the mount point.
+
+    If `kind` is "", `mount` detects the type of the file system on the device.
+    """
+    return ["-t", kind or "auto", "-o", ",".join(["nodev", *options]), "--source", source]
+
+
+def format_if_blank(device: Path, kind: str) -> bool:
+    """Makes a file system on a device if it is blank. Returns whether it did.
+
+    Raises: VolumeFailure, OSError.
+    """
+    if not kind.isalnum():
+        raise VolumeFailure(f'fsType "{kind}" is not the name of a file system')
+    with _FORMATTING:
+        if is_blank := _is_blank(device):
+            _run([f"mkfs.{kind}", str(device)], _FORMAT_SECONDS)
+    return is_blank
+
+
+def _is_blank(device: Path) -> bool:
+    with device.open("rb") as opened:
+        head = opened.read(_BLANK_BYTES)
+        opened.seek(max(0, opened.seek(0, os.SEEK_END) - _BLANK_BYTES))
+        return not head.strip(b"\0") and not opened.read().strip(b"\0")
+
+
+class SystemMounts:
+    """Mounts file systems in the spawner's mount namespace.
+
+    `spawner_root` and `namespace` are the paths of the spawner's root and of that namespace, as LocalRuntime
+    gives them. Methods block, and raise VolumeFailure and OSError.
+    """
+
+    def __init__(self, spawner_root: str, namespace: str) -> None:
+        if not namespace or user_ids.machine_user():
+            raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
+        self._root = spawner_root
+        self._enter = ["nsenter", f"--mount={namespace}", "--"]
+
+    def mount(self, arguments: Sequence[str], point: Path) -> None:
+        """Mounts a file system at `point`, unless something is already mounted there."""
+        inside = Path(f"{self._root}{point}")
+        inside.mkdir(parents=True, exist_ok=True)
+        if not inside.is_mount():
+            _run([*self._enter, "mount", *arguments, "--target", str(point)], _MOUNT_SECONDS)
+
+
+def _run(command: Sequence[str], seconds: int) -> None:
+    try:
+        process = subprocess.Popen(
+            command,
+            env={"PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+    except FileNotFoundError:
+        raise VolumeFailure(f"this node has no program {command[0]}") from None
+    with process:
+        try:
+            _, said = process.communicate(timeout=seconds)
+        except subprocess.TimeoutExpired:
+            # The whole process group is killed, because `mount` leaves the work to a helper program.
+            os.killpg(process.pid, signal.SIGKILL)
+            raise VolumeFailure(f"its server or device did not answer in {seconds} s") from None
+    if process.returncode:
+        words = " ".join(said.decode(errors="replace").split())
+        raise VolumeFailure(words or f"{command[0]} ended with code {process.returncode}")

@@ -1,0 +1,228 @@
+"""Computes the files of configMap, secret, downwardAPI and projected volumes. Pure.
+
+Source: Kubernetes, "Projected Volumes", "Downward API".
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, TypeAlias
+
+from orchestra.base.records import dataclass
+from orchestra.objects.pods import trust_bundles
+from orchestra.objects.pods.references import CONFIG_MAP, SECRET
+from orchestra.pb import core
+from orchestra_agent.pod_model.spec.configs import Lookup
+from orchestra_agent.pod_model.spec.environment import (
+    EnvironmentFailure,
+    NodeFacts,
+    field_value,
+    resource_value,
+)
+from orchestra_agent.volumes.failures import VolumeFailure
+
+_MODE_DEFAULT: Final = 0o644
+_SOURCES: Final = ("configMap", "secret", "downwardAPI", "projected")
+_ESCAPES: Final = {
+    "\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v",
+    '"': r"\"", "\\": r"\\",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """One file of a volume."""
+
+    data: bytes
+    mode: int
+    # The file's owner; -1 for the agent's user.
+    user: int = -1
+
+
+# The files of a volume, by their paths in it.
+Files: TypeAlias = dict[str, File]
+# Returns the token for a projection. Raises: VolumeFailure.
+Tokens: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
+
+
+def no_tokens(wanted: core.ServiceAccountTokenProjection) -> bytes:
+    """Refuses every projection of a token. It serves as the Tokens of a pod that has none."""
+    raise VolumeFailure("projected: this node does not support serviceAccountToken")
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The objects that files are made from."""
+
+    pod: core.Pod
+    node: NodeFacts
+    configs: Lookup
+    tokens: Tokens = no_tokens
+
+
+def has_contents(source: core.VolumeSource) -> bool:
+    """Returns whether a volume is a configMap, secret, downwardAPI or projected volume."""
+    return any(source.HasField(kind) for kind in _SOURCES)
+
+
+def is_secret(source: core.VolumeSource) -> bool:
+    """Whether a volume has a Secret or a token in it, which must not be written to a disk."""
+    return source.HasField("secret") or any(
+        part.HasField("secret") or part.HasField("serviceAccountToken") for part in source.projected.sources
+    )
+
+
+def contents_of(source: core.VolumeSource, of: Sources) -> Files:
+    """The files of a volume for which has_contents() is true.
+
+    Raises: VolumeFailure if a required object or key is missing, NotKnownYet.
+    """
+    if source.HasField("configMap"):
+        wanted = source.configMap
+        default = _default(wanted)
+        return _config(
+            CONFIG_MAP, wanted.localObjectReference.name, wanted.items, wanted.optional, default, of
+        )
+    if source.HasField("secret"):
+        secret = source.secret
+        return _config(SECRET, secret.secretName, secret.items, secret.optional, _default(secret), of)
+    if source.HasField("downwardAPI"):
+        return _downward(source.downwardAPI.items, _default(source.downwardAPI), of)
+    found: Files = {}
+    default = _default(source.projected)
+    for part in source.projected.sources:
+        found |= _projected(part, default, of)
+    return found
+
+
+def _default(
+    source: core.ConfigMapVolumeSource
+    | core.SecretVolumeSource
+    | core.DownwardAPIVolumeSource
+    | core.ProjectedVolumeSource,
+) -> File:
+    """An empty file with the volume's default mode and owner."""
+    mode = source.defaultMode if source.HasField("defaultMode") else _MODE_DEFAULT
+    return File(b"", mode, source.defaultUser if source.HasField("defaultUser") else -1)
+
+
+def _projected(part: core.VolumeProjection, default: File, of: Sources) -> Files:
+    if part.HasField("configMap"):
+        wanted = part.configMap
+        return _config(
+            CONFIG_MAP, wanted.localObjectReference.name, wanted.items, wanted.optional, default, of
+        )
+    if part.HasField("secret"):
+        secret = part.secret
+        return _config(SECRET, secret.localObjectReference.name, secret.items, secret.optional, default, of)
+    if part.HasField("downwardAPI"):
+        return _downward(part.downwardAPI.items, default, of)
+    if part.HasField("serviceAccountToken"):
+        return {part.serviceAccountToken.path: _token(part.serviceAccountToken, default, of)}
+    if part.HasField("clusterTrustBundle"):
+        return {part.clusterTrustBundle.path: _bundle(part.clusterTrustBundle, default, of)}
+    kinds = ", ".join(field.name for field, _ in part.ListFields()) or "an empty source"
+    raise VolumeFailure(f"projected: this node does not support {kinds}: remove that source from the volume")
+
+
+def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Sources) -> File:
+    name = trust_bundles.config_name(wanted)
+    found = of.configs(CONFIG_MAP, name)
+    data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
+    if trust_bundles.PROBLEM in data or not (data or wanted.optional):
+        raise VolumeFailure(f"{name}: {data.get(trust_bundles.PROBLEM, 'not found')}")
+    pem = data.get(trust_bundles.CERTIFICATES, "").encode()
+    return File(pem, default.mode, wanted.user if wanted.HasField("user") else default.user)
+
+
+def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Sources) -> File:
+    if wanted.HasField("user") or default.user >= 0:
+        return File(of.tokens(wanted), default.mode, wanted.user if wanted.HasField("user") else default.user)
+    return token_file(of.tokens(wanted), of.pod.spec, default.mode)
+
+
+def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> File:
+    """Returns the file for a ServiceAccount token.
+
+    It is closed to other users if the pod says who reads it: one user, or its fsGroup.
+    """
+    usual = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
+    users = {
+        each.securityContext.runAsUser if each.securityContext.HasField("runAsUser") else usual
+        for each in (*spec.initContainers, *spec.containers)
+    }
+    user = users.pop() if len(users) == 1 else -1
+    is_closed = user >= 0 or spec.securityContext.HasField("fsGroup")
+    return File(token, 0o600 if is_closed else mode, user)
+
+
+def _like(default: File, item: core.KeyToPath | core.DownwardAPIVolumeFile, data: bytes) -> File:
+    return File(
+        data,
+        item.mode if item.HasField("mode") else default.mode,
+        item.user if item.HasField("user") else default.user,
+    )
+
+
+def _config(
+    kind: str, name: str, items: Iterable[core.KeyToPath], optional: bool, default: File, of: Sources
+) -> Files:
+    found = of.configs(kind, name)
+    if found is None and not optional:
+        raise VolumeFailure(f'{kind} "{name}" not found')
+    data: dict[str, bytes] = {}
+    if isinstance(found, core.ConfigMap):
+        data = {key: text.encode() for key, text in found.data.items()} | dict(found.binaryData)
+    elif found is not None:
+        data = dict(found.data)
+    chosen = list(items)
+    if not chosen:
+        return {key: File(value, default.mode, default.user) for key, value in data.items()}
+    files: Files = {}
+    for item in chosen:
+        if item.key in data:
+            files[item.path] = _like(default, item, data[item.key])
+        elif not optional:
+            raise VolumeFailure(f'{kind} "{name}" references non-existent key: {item.key}')
+    return files
+
+
+def _downward(items: Iterable[core.DownwardAPIVolumeFile], default: File, of: Sources) -> Files:
+    files: Files = {}
+    for item in items:
+        try:
+            files[item.path] = _like(default, item, _downward_value(item, of).encode())
+        except EnvironmentFailure as error:
+            raise VolumeFailure(f"downwardAPI: {error}") from None
+    return files
+
+
+def _downward_value(item: core.DownwardAPIVolumeFile, of: Sources) -> str:
+    pod = of.pod
+    if item.HasField("resourceFieldRef"):
+        if not item.resourceFieldRef.containerName:
+            raise EnvironmentFailure(f"{item.path}: resourceFieldRef needs a containerName")
+        return resource_value(pod, pod.spec.containers[0], item.resourceFieldRef, of.node)
+    if item.fieldRef.fieldPath == "metadata.labels":
+        return _lines(pod.metadata.labels)
+    if item.fieldRef.fieldPath == "metadata.annotations":
+        return _lines(pod.metadata.annotations)
+    return field_value(pod, item.fieldRef.fieldPath, of.node)
+
+
+def _lines(values: Mapping[str, str]) -> str:
+    """Formats a map as lines of `key="value"`, in the keys' order. Values are quoted as Go does."""
+    return "\n".join(f'{key}="{_quoted(values[key])}"' for key in sorted(values))
+
+
+def _quoted(text: str) -> str:
+    return "".join(_escaped(character) for character in text)
+
+
+def _escaped(character: str) -> str:
+    if character in _ESCAPES:
+        return _ESCAPES[character]
+    if character.isprintable():
+        return character
+    number = ord(character)
+    if number < 0x80:
+        return f"\\x{number:02x}"
+    return f"\\u{number:04x}" if number < 0x10000 else f"\\U{number:08x}"

@@ -1,0 +1,68 @@
+"""An emptyDir volume is a directory that lives as long as the pod, on the node's disk or in memory.
+
+Source: Kubernetes, "Volumes", emptyDir.
+"""
+
+import os
+import stat
+from pathlib import Path
+from typing import Final
+
+from orchestra.objects.quantity import parse_quantity
+from orchestra.pb import core
+from orchestra_agent.node import user_ids
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.pod_model.spec.resources import limits_of_pod
+from orchestra_agent.volumes.failures import VolumeFailure
+
+MEMORY: Final = "Memory"
+# Any user of a container may write.
+_MODE: Final = 0o777
+# Set-group-ID: files made in the directory belong to its group.
+_KEEPS_GROUP: Final = 0o2000
+
+
+def is_like_kubelet(pod: core.Pod, spawner_root: str) -> bool:
+    """Whether a pod's volumes get the kubelet's modes and sizes: if they are mounted, and it has an image."""
+    return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
+
+
+def fs_group(pod: core.Pod) -> int:
+    """The pod's fsGroup, -1 for none. Changing a file's group takes root."""
+    context = pod.spec.securityContext
+    can_give = not user_ids.machine_user() or context.fsGroup < user_ids.own.count
+    return context.fsGroup if context.HasField("fsGroup") and can_give else -1
+
+
+def provide_empty_dir(
+    source: core.EmptyDirVolumeSource, directory: Path, group: int = -1, *, is_sticky: bool = False
+) -> None:
+    """Makes the directory if it is missing, and sets its mode and group.
+
+    `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
+    """
+    if source.medium not in ("", MEMORY):
+        raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')
+    directory.mkdir(parents=True, exist_ok=True)
+    mode = source.mode if source.HasField("mode") else _MODE | (stat.S_ISVTX if is_sticky else 0)
+    if group >= 0:
+        os.chown(directory, -1, group)
+        mode |= _KEEPS_GROUP
+    directory.chmod(mode)
+
+
+def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFacts | None = None) -> int:
+    """Returns the size limit of a volume in memory, in bytes, or 0 if it has none.
+
+    It is the lesser of its sizeLimit and the pod's memory limit, or else those of all its containers
+    together. With `node` it is the kubelet's, for which init containers and the node's memory count too.
+    """
+    limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
+    amounts = [container.resources.limits for container in pod.spec.containers]
+    if node is not None:
+        limits += [limits_of_pod(pod, 0).memory, node.memory_bytes]
+    elif "memory" in pod.spec.resources.limits:
+        limits.append(parse_quantity(pod.spec.resources.limits["memory"].string).value())
+    elif amounts and all("memory" in found for found in amounts):
+        limits.append(sum(parse_quantity(found["memory"].string).value() for found in amounts))
+    return min((limit for limit in limits if limit > 0), default=0)

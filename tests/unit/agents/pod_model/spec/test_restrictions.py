@@ -1,0 +1,195 @@
+"""Each field that restricts a pod acts, or the pod is refused or warned of."""
+
+from typing import Any
+
+import pytest
+
+from orchestra.objects.codec import from_manifest
+from orchestra.objects.generic.validation import warnings_of
+from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.pb import core
+from orchestra_agent.pod_model.lifecycle.plans import container_of
+from orchestra_agent.pod_model.spec.admission import refusal
+from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, restricted
+from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
+from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, Lacks, Root, Security
+
+ABLE, UNABLE = Lacks(apparmor=""), Lacks()
+DEFAULT, UNCONFINED = {"type": "RuntimeDefault"}, {"type": "Unconfined"}
+MINE = {"type": "Localhost", "localhostProfile": "mine"}
+
+# What becomes of each field. A new field needs a decision: above all if it restricts a pod.
+ACTS = {
+    core.PodSpec: """activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy
+        enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname
+        hostnameOverride imagePullSecrets initContainers nodeName nodeSelector os overhead preemptionPolicy priority
+        priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates
+        securityContext serviceAccount serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain
+        terminationGracePeriodSeconds tolerations topologySpreadConstraints volumes""",
+    core.PodSecurityContext: """appArmorProfile fsGroup fsGroupChangePolicy runAsGroup runAsNonRoot runAsUser
+        seccompProfile supplementalGroups supplementalGroupsPolicy sysctls""",
+    core.Container: """args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports
+        readinessProbe resizePolicy resources restartPolicy restartPolicyRules securityContext startupProbe stdin
+        stdinOnce terminationMessagePath terminationMessagePolicy tty volumeDevices volumeMounts workingDir""",
+    core.SecurityContext: """allowPrivilegeEscalation appArmorProfile capabilities privileged procMount
+        readOnlyRootFilesystem runAsGroup runAsNonRoot runAsUser seccompProfile""",
+    core.VolumeMount: "bindMountOptions mountPath mountPropagation name readOnly recursiveReadOnly subPath subPathExpr",
+    core.ResourceRequirements: "limits requests",
+}
+# They mean nothing on Linux, or only together with a field that is warned of.
+WITHOUT_MEANING = {
+    core.PodSecurityContext: "seLinuxChangePolicy windowsOptions",
+    core.SecurityContext: "windowsOptions",
+    core.ResourceRequirements: "claims",
+}
+LABEL = {"seLinuxOptions": {"level": "s0:c1"}}
+# By message and field: a pod's spec that has it.
+WARNED_OF: dict[tuple[Any, str], dict[str, Any]] = {
+    (core.PodSpec, "resourceClaims"): {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]},
+    (core.PodSpec, "schedulingGroup"): {"schedulingGroup": {}},
+    (core.PodSpec, "evictionResponders"): {"evictionResponders": [{}]},
+    (core.PodSecurityContext, "seLinuxOptions"): {"securityContext": LABEL},
+    (core.SecurityContext, "seLinuxOptions"): {"own": LABEL},
+}
+
+
+def pod(own: Any = None, mounts: Any = (), annotations: Any = None, **spec: Any) -> Any:
+    """A pod of one container, `c`. own: its securityContext."""
+    container = {"name": "c", "command": ["true"], "securityContext": own or {}, "volumeMounts": [*mounts]}
+    metadata = {"name": "p", "annotations": annotations or {}}
+    made, violations = from_manifest(
+        {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container], **spec}}
+    )
+    assert violations == []
+    return made
+
+
+def profile(
+    made: core.Pod, base: str, lacks: Lacks = ABLE, name: str = "c", isolation: str = "namespaces"
+) -> str:
+    spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=Security(), root=Root(base))
+    security = restricted(spec, made, container_of(made, name), isolation, lacks).security
+    assert security is not None
+    return security.apparmor
+
+
+def ignored(made: core.Pod, isolation: str = "namespaces") -> list[str]:
+    return ignored_fields(made, made.spec.containers[0], isolation, UNABLE)
+
+
+@pytest.mark.parametrize("message", ACTS, ids=lambda message: message.DESCRIPTOR.name)
+def test_every_field_has_a_fate(message: Any) -> None:
+    decided = [*ACTS[message].split(), *WITHOUT_MEANING.get(message, "").split()]
+    decided += [field for owner, field in WARNED_OF if owner is message]
+    assert sorted(decided) == sorted(message.DESCRIPTOR.fields_by_name)
+
+
+@pytest.mark.parametrize(("field", "spec"), [(field, spec) for (_, field), spec in WARNED_OF.items()])
+def test_the_writer_is_warned(field: str, spec: dict[str, Any]) -> None:
+    (warning,) = warnings_of(pod(**spec))
+    assert field in str(warning).partition(": ")[0]
+
+
+@pytest.mark.parametrize(
+    ("made", "said"),
+    [
+        (pod(LABEL, securityContext=LABEL), "securityContext.seLinuxOptions: it is ignored: nodes give"),
+        (pod(resourceClaims=[{"name": "gpu"}]), "resourceClaims: nothing allocates devices"),
+        (pod(annotations={"kubernetes.io/egress-bandwidth": "1M"}), "egress-bandwidth: it is ignored"),
+        (
+            pod({"privileged": True, "seccompProfile": DEFAULT}),
+            "seccompProfile: it is ignored: the container",
+        ),
+        (pod({"privileged": True, "capabilities": {"drop": ["ALL"]}}), "capabilities.drop: it is ignored"),
+    ],
+)
+def test_masters_and_nodes_warn_alike(made: core.Pod, said: str) -> None:
+    (event,) = ignored(made)
+    assert said in event
+    assert event.partition(": ")[2] in str(warnings_of(made)[0])
+
+
+def test_what_charts_set_by_default_gets_no_warning() -> None:
+    own = {"seLinuxOptions": {}, "seccompProfile": DEFAULT, "appArmorProfile": UNCONFINED}
+    made = pod(own, securityContext={"seLinuxOptions": {}}, os={"name": "linux"}, hostUsers=True)
+    assert (warnings_of(made), ignored(made), refusal(made, "namespaces", 0)) == ([], [], None)
+
+
+def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
+    volumes = [{"name": "disk", "hostPath": {"path": "/srv"}}, {"name": "own", "configMap": {"name": "x"}}]
+    mounts = [{"name": name, "mountPath": f"/{name}", "readOnly": True} for name in ("own", "disk")]
+    made = pod(mounts=mounts, volumes=volumes)
+    assert ignored(made, "host") == ["volumeMounts[1].readOnly: it is ignored: this node has no namespaces"]
+    assert ignored(made) == []
+
+
+def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
+    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="")) is None
+    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="it is old")) == (
+        "NodeIsolation", "cannot make a user namespace for hostUsers: false: it is old",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("made", "agent", "has_users", "fields"),
+    [
+        (pod(hostUsers=False), 0, True, []),
+        (pod(hostUsers=False), 0, False, ["hostUsers"]),
+        (pod({"runAsUser": 1000, "runAsGroup": 5}), 0, False, []),
+        (pod({"runAsUser": 1000, "runAsGroup": 5}), 1000, False, ["runAsGroup"]),
+        (pod({"runAsUser": 1000}), 1000, False, []),
+    ],
+)
+def test_ids_that_do_not_act_are_named(
+    made: core.Pod, agent: int, has_users: bool, fields: list[str]
+) -> None:
+    container = made.spec.containers[0]
+    spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=security_of(made, container, agent))
+    said = ignored_ids(made, container, spec, has_users=has_users)
+    assert [each.partition(":")[0] for each in said] == fields
+
+
+def test_a_pod_for_windows_is_refused() -> None:
+    assert refusal(pod(os={"name": "windows"}), "namespaces", 0) == (
+        "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("made", "of_image", "of_node"),
+    [
+        (pod(), DEFAULT_APPARMOR, ""),
+        (pod({"appArmorProfile": DEFAULT}), DEFAULT_APPARMOR, DEFAULT_APPARMOR),
+        (pod(securityContext={"appArmorProfile": MINE}), "mine", "mine"),
+        (pod({"appArmorProfile": UNCONFINED}, securityContext={"appArmorProfile": MINE}), "", ""),
+        (pod(annotations={APP_ARMOR + "c": "localhost/old"}, securityContext={"appArmorProfile": MINE}), "old", "old"),
+        (pod(annotations={APP_ARMOR + "c": "unconfined"}), "", ""),
+        (pod({"privileged": True}), "", ""),
+        (pod({"privileged": True, "appArmorProfile": MINE}), "mine", "mine"),
+    ],
+)  # fmt: skip
+def test_apparmor_profiles(made: core.Pod, of_image: str, of_node: str) -> None:
+    assert (profile(made, "image"), profile(made, "node")) == (of_image, of_node)
+    assert refusal(made, "namespaces", 0, lacks=ABLE) is None
+    # A pod is refused exactly if it has asked for a profile.
+    refused = ("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host")
+    assert refusal(made, "namespaces", 0, lacks=UNABLE) == (refused if of_node else None)
+
+
+def test_a_pod_that_an_earlier_release_admitted_runs_on_with_a_warning() -> None:
+    made = pod({"appArmorProfile": DEFAULT})
+    assert profile(made, "image", UNABLE) == ""
+    assert ignored(made) == ["appArmorProfile: it is ignored: AppArmor is not enabled on the host"]
+
+
+@pytest.mark.parametrize(
+    ("own", "said"),
+    [
+        ({"appArmorProfile": DEFAULT}, "Cannot enforce AppArmor"),
+        ({"readOnlyRootFilesystem": True}, "no namespaces"),
+    ],
+)
+def test_an_ephemeral_container_is_refused_like_a_pod(own: dict[str, Any], said: str) -> None:
+    made = pod(ephemeralContainers=[{"name": "debug", "securityContext": own}])
+    with pytest.raises(SecurityFailure, match=said):
+        profile(made, "node", UNABLE, "debug", "host")

@@ -1,0 +1,102 @@
+"""What an agent does to the files and devices of persistent volumes."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from orchestra.objects import volumes
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core, storage
+from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.files.ownership import give_to_group
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
+from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeKeeper
+from orchestra_agent.volumes.persistent_volumes.system_mounts import format_if_blank, nfs_arguments
+from tests.conformance.claims import volume
+from tests.conformance.place import message
+
+
+def _erasure(name: str) -> wire.Order:
+    path = f"volumes/{name}/data"
+    made = message(volume(name, "n1", local={"path": path}, persistentVolumeReclaimPolicy="Delete"))
+    made.metadata.uid = name
+    made.metadata.annotations.update({volumes.PROVISIONED_BY: volumes.PROVISIONER, volumes.ERASE: name})
+    return wire.Order(object=wire.OrderedObject(persistent_volume=made))
+
+
+async def test_only_what_a_master_orders_and_no_pod_uses_is_erased(tmp_path: Path) -> None:
+    for name in ("stored", "used", "unused", "unlisted"):
+        (tmp_path / "volumes" / name / "data").mkdir(parents=True)
+    catalog, reports = VolumeCatalog(), asyncio.Queue[wire.VolumeReport]()
+    catalog.handle(wire.Orders(orders=[_erasure("stored")]))
+    keeper = VolumeKeeper("n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait)
+    running = asyncio.create_task(keeper.run())
+    # The keeper's turn, and that of a task that it must not start.
+    for _ in range(2):
+        await asyncio.sleep(0)
+    catalog.use("pod", {"used"})
+    catalog.start_list()
+    catalog.handle(wire.Orders(orders=[_erasure("used"), _erasure("unused")], synced=True))
+    assert (await reports.get()).name == "unused"
+    catalog.use("pod", set())
+    assert (await reports.get()).name == "used"
+    running.cancel()
+    await asyncio.wait([running])
+    assert sorted(os.listdir(tmp_path / "volumes")) == ["stored", "unlisted"]
+
+
+def test_fs_group_stays_in_the_volume(tmp_path: Path) -> None:
+    top, outside = tmp_path / "volume", tmp_path / "outside"
+    top.mkdir()
+    for path in (top / "file", outside):
+        path.touch(0o600)
+    (top / "link").symlink_to(outside)
+    give_to_group(top, os.getegid(), trusts_top=True)
+    (top / "later").touch(0o600)
+    give_to_group(top, os.getegid(), trusts_top=True)
+    assert [path.stat().st_mode & 0o777 for path in (top / "file", outside, top / "later")] == [
+        0o660,
+        0o600,
+        0o600,
+    ]
+
+
+def test_fs_group_changes_nothing_while_another_pod_uses_the_volume(tmp_path: Path) -> None:
+    (key := tmp_path / "data/key").parent.mkdir()
+    key.touch(0o600)
+    catalog, made = VolumeCatalog(), message(volume("v", "n1", local={"path": str(key.parent)}))
+    catalog.volumes["v"] = made
+    catalog.claims["", "c"] = storage.PersistentVolumeClaim(spec={"volumeName": "v"})
+    pod = core.Pod(metadata={"uid": "second"})
+    pod.spec.volumes.add(name="v").volumeSource.persistentVolumeClaim.claimName = "c"
+    for others, mode in (({"v"}, 0o600), (set(), 0o660)):
+        catalog.use("first", others)
+        taken = PersistentVolumes(pod, PodDirectory.of(tmp_path, pod), VolumeAccess(catalog), "")
+        taken.take("n1")
+        taken.provide(pod.spec.volumes[0], os.getegid())
+        assert key.stat().st_mode & 0o777 == mode
+
+
+@pytest.mark.parametrize("at", [0, 1 << 16, (16 << 20) - 1])
+def test_a_device_with_a_mark_is_not_formatted(tmp_path: Path, at: int) -> None:
+    with (tmp_path / "device").open("wb") as device:
+        device.truncate(16 << 20)
+        device.seek(at)
+        device.write(b"x")
+    assert not format_if_blank(tmp_path / "device", "ext4")
+
+
+def test_nfs_arguments() -> None:
+    source = core.NFSVolumeSource(server="fd00::1", path="/a b", readOnly=True)
+    assert nfs_arguments(source, ["rw"]) == [
+        "-t",
+        "nfs",
+        "-o",
+        "nodev,retry=0,rw,ro",
+        "--source",
+        "[fd00::1]:/a b",
+    ]
