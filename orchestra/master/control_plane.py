@@ -15,7 +15,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.agents.restores import last_restore_ns
+from orchestra.control.agents.restore_detection import last_restore_ns
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -23,7 +23,7 @@ from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.master.unreached_leader import leave_when_unreached
+from orchestra.master.leader_handover import leave_when_unreached
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder

@@ -10,7 +10,7 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.base.live_settings import Live
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
-from orchestra.master.network import MasterNetwork
+from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import WebDoors
 from orchestra.security.access.sealed_store import SealedStore

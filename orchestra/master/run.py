@@ -31,7 +31,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.images.registry.disk import FOLDER
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
-from orchestra.master.network import MasterNetwork
+from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
@@ -112,10 +112,10 @@ async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) ->
 
 async def _open(settings: MasterSettings) -> StoreBackend:
     if settings.etcd:
-        from orchestra.master.etcd import open_etcd
+        from orchestra.master.etcd_backend import open_etcd
 
         return await open_etcd(settings)
-    from orchestra.master.embedded import open_embedded
+    from orchestra.master.embedded_backend import open_embedded
 
     return await open_embedded(settings)
 

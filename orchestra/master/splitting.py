@@ -76,7 +76,7 @@ async def load_runner(parts: MasterParts) -> "LeaderRunner":
     if parts.runner is None:
         # Meanwhile a master that is ready to lead should win an election. The runner resets this.
         parts.backend.set_cold(True)
-        leading = await import_in_thread("orchestra.master.leading")
+        leading = await import_in_thread("orchestra.master.leader.assembly")
         parts.runner = leading.leader_runner(parts)
     return parts.runner
 

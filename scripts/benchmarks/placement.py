@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.shape import shape_of
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.objects.codec import decode
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create

@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.base.errors import OrchestraError
-from orchestra.master import machine_networks
+from orchestra.master.networking import machine_networks
 from orchestra.objects.network.ranges import joined, ranges_of
 from orchestra_agent.network.kernel import netns
 from tests.integration.access.secure_master import secure_master

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from orchestra.api.grpc.agent_service import retry_ms
-from orchestra.control.agents import welcomes
-from orchestra.control.agents.pace import SMALL, Pace
+from orchestra.control.agents.feeds import cluster_info
+from orchestra.control.agents.heartbeat_intervals import SMALL, Pace
 from orchestra.objects.kinds import POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
@@ -23,7 +23,7 @@ QUICK = Pace(30, SMALL.keepalive._replace(timeout_ms=60_000))
 
 @pytest.fixture(autouse=True)
 def large(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(welcomes, "pace_of", lambda *_: QUICK)
+    monkeypatch.setattr(cluster_info, "pace_of", lambda *_: QUICK)
 
 
 class Node(SimulatedAgent):

@@ -17,9 +17,7 @@ pytestmark = pytest.mark.online
 
 ROOT = Path(__file__).resolve().parents[2]
 SDIST = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"
-PROGRAMS = (
-    "import orchestra.client, orchestra.master.embedded, orchestra.api.etcd.server, orchestra_agent.main"
-)
+PROGRAMS = "import orchestra.client, orchestra.master.embedded_backend, orchestra.api.etcd.server, orchestra_agent.main"
 
 
 def oldest() -> dict[str, str]:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.client import Client
-from orchestra.control.agents.pace import LARGE_NODES
+from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import is_ready

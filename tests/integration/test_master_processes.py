@@ -19,7 +19,7 @@ from orchestra.cli.flags import parse
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.hosts.local.process import descendants
 from orchestra.images.oci.digests import digest_of
-from orchestra.master.embedded import open_embedded
+from orchestra.master.embedded_backend import open_embedded
 from orchestra.master.run import serve
 from orchestra.objects.kinds import NODE, SERVICE
 from orchestra.pb import core

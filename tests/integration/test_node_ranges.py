@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.control.agents.node_ranges import NodeRanges
+from orchestra.control.agents.nodes.pod_cidrs import NodeRanges
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import POD_CIDR_LIMITS, POD_CIDRS
 from orchestra.objects.pods.isolation import RUNTIME_LABEL

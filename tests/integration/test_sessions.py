@@ -12,7 +12,9 @@ from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.metadata import RELAY
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents import drains, hub, outbox, sessions
+from orchestra.control.agents import hub, sessions
+from orchestra.control.agents.delivery import outbox
+from orchestra.control.agents.feeds import drains
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api

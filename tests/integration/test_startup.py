@@ -76,7 +76,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     ):
         await until_objects(client, NODE, "", lambda nodes: any(map(is_ready, nodes.values())))
 
-    assert "orchestra.master.leading" in master
+    assert "orchestra.master.leader.assembly" in master
     assert (
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
@@ -89,7 +89,9 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
-    loaded = loaded_by("import orchestra.cli.daemons.master, orchestra.master.run, orchestra.master.embedded")
+    loaded = loaded_by(
+        "import orchestra.cli.daemons.master, orchestra.master.run, orchestra.master.embedded_backend"
+    )
     control_plane = {
         "orchestra.control.agents.hub",
         "orchestra.control.controllers.framework.contract",

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.vouching import ATTEND_SECONDS
+from orchestra.control.agents.health.crash_detection import ATTEND_SECONDS
 from orchestra.control.controllers.framework.liveness import NodeState
 from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns

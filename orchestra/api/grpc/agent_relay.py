@@ -19,7 +19,7 @@ from orchestra.aio.rpc.metadata import HELD
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
-from orchestra.control.agents.pace import keepalive_of
+from orchestra.control.agents.heartbeat_intervals import keepalive_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 

@@ -24,7 +24,7 @@ from orchestra.api.grpc.leader_watch import LeaderWatch
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.control.agents.pace import LARGE_NODES
+from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.base.log import get_logger
-from orchestra.control.agents.pace import SESSIONS_MAX
+from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
 
 log = get_logger("agents")
 

@@ -24,7 +24,7 @@ from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
-from orchestra.control.agents.first_token import FirstToken, no_token
+from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api

@@ -54,7 +54,7 @@ class PodStreams:
             return self._forwarding.both(_OPEN, _opening(request, inputs), context)
         if request.HasField("use"):
             # Imported here because it needs the control plane's modules, which a leader has loaded.
-            from orchestra.control.agents.service_uses import use_service
+            from orchestra.control.agents.requests.service_use import use_service
 
             service = f"{request.namespace}/{request.use.service}"
             return use_service(hub.service_use, hub.informers.of(ENDPOINT_SLICE), service)

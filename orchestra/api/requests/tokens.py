@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden
-from orchestra.control.agents.first_token import FirstToken, no_token
+from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, UntypedObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored

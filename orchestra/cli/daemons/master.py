@@ -23,7 +23,7 @@ def process(session: Session) -> int:
 
     if not config.live.value.etcd:
         # `run_master` would import it too, but by then the cycle collector runs, which slows imports.
-        import orchestra.master.embedded  # noqa: F401
+        import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading():

@@ -19,7 +19,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import gone
-from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
+from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,

@@ -11,7 +11,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons.backup_flags import location_of
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.master.backups.places import Place, open_place
+from orchestra.master.backups.destinations import Place, open_place
 from orchestra.master.backups.plan import SUFFIX, backups_among
 from orchestra.store.persistence.errors import StorageError
 

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 from orchestra.cli.printing.tabs import align
-from orchestra.control.scheduling.advice.answer import Answer, NodeAnswer
 from orchestra.control.scheduling.advice.commands import target_of
+from orchestra.control.scheduling.advice.explanation import Answer, NodeAnswer
+from orchestra.control.scheduling.advice.formatting import amount_text, as_sentence, counted, some
 from orchestra.control.scheduling.advice.subject import is_draft
-from orchestra.control.scheduling.advice.words import amount_text, as_sentence, counted, some
 from orchestra.control.why.asking import Result
 from orchestra.control.why.words import advice_of, nearest_of, obstacle_of
 from orchestra.objects.kinds import kind_of

@@ -15,24 +15,25 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.drain_notifier import DrainNotifier
-from orchestra.control.agents.feed import Feed
-from orchestra.control.agents.first_token import FirstToken, no_token
-from orchestra.control.agents.image_peers import ImagePeers
+from orchestra.control.agents.delivery.outbox import Outbox
+from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
+from orchestra.control.agents.delivery.rounds import Rounds
+from orchestra.control.agents.feeds.cluster_info import Welcomes
+from orchestra.control.agents.feeds.dispatcher import Feed
+from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
+from orchestra.control.agents.feeds.image_tags import TagFeed
+from orchestra.control.agents.feeds.loads import LoadFeed
+from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
+from orchestra.control.agents.feeds.resources import ResourceFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
+from orchestra.control.agents.health.crash_detection import Vouching
+from orchestra.control.agents.health.lease_extension import LeaseExtension
+from orchestra.control.agents.health.leases import Leases
+from orchestra.control.agents.health.master_reachability import Reach
+from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, restart_seconds
-from orchestra.control.agents.lease_extension import LeaseExtension
-from orchestra.control.agents.leases import Leases
-from orchestra.control.agents.line import Line, Seat
-from orchestra.control.agents.load_feed import LoadFeed
-from orchestra.control.agents.node_clock import NodeClock
-from orchestra.control.agents.node_ranges import NodeRanges
-from orchestra.control.agents.node_status import NodeStatusWriter
-from orchestra.control.agents.outbox import Outbox
-from orchestra.control.agents.pace import LARGE_NODES
-from orchestra.control.agents.pod_reports import WRITES_AT_ONCE, PodReportWriter
-from orchestra.control.agents.reach import Reach
-from orchestra.control.agents.receipts import KEEPS_PODS, Receipts
-from orchestra.control.agents.registration import (
+from orchestra.control.agents.nodes.pod_cidrs import NodeRanges
+from orchestra.control.agents.nodes.registration import (
     drop_restricted_labels,
     is_written,
     refusal,
@@ -40,18 +41,17 @@ from orchestra.control.agents.registration import (
     report_ignored_labels,
     write_node,
 )
-from orchestra.control.agents.relays import Relays
-from orchestra.control.agents.resource_feed import ResourceFeed
-from orchestra.control.agents.restores import restore_orders
-from orchestra.control.agents.rounds import Rounds
-from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.nodes.registration_queue import Line, Seat
+from orchestra.control.agents.reports.image_peers import ImagePeers
+from orchestra.control.agents.reports.node_clock import NodeClock
+from orchestra.control.agents.reports.node_status import NodeStatusWriter
+from orchestra.control.agents.reports.pods import WRITES_AT_ONCE, PodReportWriter
+from orchestra.control.agents.reports.volumes import VolumeReportWriter
+from orchestra.control.agents.requests.relays import Relays
+from orchestra.control.agents.requests.usage import UsageQueries
+from orchestra.control.agents.restore_detection import restore_orders
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
-from orchestra.control.agents.tag_feed import TagFeed
-from orchestra.control.agents.usage import UsageQueries
-from orchestra.control.agents.volume_reports import VolumeReportWriter
-from orchestra.control.agents.vouching import Vouching
-from orchestra.control.agents.welcomes import Welcomes
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse

@@ -7,15 +7,15 @@ from collections.abc import Callable
 
 from orchestra.aio.rpc.contract import Origin
 from orchestra.aio.supervisor import Supervisor
-from orchestra.control.agents.first_token import FirstToken, no_token
-from orchestra.control.agents.line import Seat
-from orchestra.control.agents.node_clock import NodeClock
-from orchestra.control.agents.node_status import NodeStatusWriter
-from orchestra.control.agents.outbox import Outbox
-from orchestra.control.agents.pace import SMALL
-from orchestra.control.agents.pod_reports import PodReportWriter
-from orchestra.control.agents.registration import home_of
-from orchestra.control.agents.volume_reports import VolumeReportWriter
+from orchestra.control.agents.delivery.outbox import Outbox
+from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
+from orchestra.control.agents.heartbeat_intervals import SMALL
+from orchestra.control.agents.nodes.registration import home_of
+from orchestra.control.agents.nodes.registration_queue import Seat
+from orchestra.control.agents.reports.node_clock import NodeClock
+from orchestra.control.agents.reports.node_status import NodeStatusWriter
+from orchestra.control.agents.reports.pods import PodReportWriter
+from orchestra.control.agents.reports.volumes import VolumeReportWriter
 from orchestra.pb import agent_v1_pb2 as agent
 
 

@@ -5,8 +5,8 @@ from typing import Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
-from orchestra.control.agents.pace import SESSIONS_MAX
-from orchestra.control.agents.registration import home_of
+from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
+from orchestra.control.agents.nodes.registration import home_of
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent

@@ -9,7 +9,7 @@ from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon
 from orchestra.control.demand.model import Cluster, Model, Plan
 from orchestra.control.demand.records import DRAINING, is_usable, stage_of
 from orchestra.control.demand.shapes import Shape
-from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler
+from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.replacements import is_daemon

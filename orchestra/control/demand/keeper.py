@@ -20,7 +20,7 @@ from orchestra.control.demand.model import Cluster, Plan
 from orchestra.control.demand.plan import fill_plan
 from orchestra.control.demand.records import DRAINING, REMOVED, REMOVING, Record, set_stage, stage_of
 from orchestra.control.demand.shapes import SHAPE_LABEL, Shape, shape_name
-from orchestra.control.scheduling.claims import PodClaims
+from orchestra.control.scheduling.volume_constraints import PodClaims
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, UntypedObject, name_of

@@ -8,10 +8,10 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.control.demand.records import Record
 from orchestra.control.demand.shapes import Shape, shape_name
-from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
-from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.shape import PodShape, shape_of
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
+from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import UntypedObject, name_of
 from orchestra.objects.pods.phases import FINISHED

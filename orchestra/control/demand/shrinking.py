@@ -14,7 +14,7 @@ from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.demand.model import Cluster, Model, Plan
 from orchestra.control.demand.records import DRAINING, REMOVED, stage_of
 from orchestra.control.demand.shapes import Shape, shape_name
-from orchestra.control.scheduling.shape import is_for_this_scheduler
+from orchestra.control.scheduling.model.pod_shape import is_for_this_scheduler
 from orchestra.objects import volumes
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.readiness import is_ready

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 from typing import Final, Generic, ParamSpec
 
 from orchestra.aio.time_slicing import iterate_time_sliced
-from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.edge.proxies import Proxies
 from orchestra.control.edge.services import FrontServices

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from orchestra.base.versions import release_in
-from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready

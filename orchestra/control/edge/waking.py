@@ -9,7 +9,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.objects.kinds import INGRESS, Kind
 from orchestra.objects.network import gateways

@@ -13,7 +13,7 @@ from orchestra.control.insight.board import Board
 from orchestra.control.insight.census import Groups
 from orchestra.control.insight.refs import WORKLOAD_NAMED, Name
 from orchestra.control.insight.rights import MEMBERS, Rights
-from orchestra.control.scheduling.advice.words import as_sentence
+from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import Kind

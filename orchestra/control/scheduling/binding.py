@@ -7,13 +7,13 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
-from orchestra.control.scheduling.claims import VolumeNeeds
-from orchestra.control.scheduling.ledger import Ledger
-from orchestra.control.scheduling.pod_states import (
+from orchestra.control.scheduling.algorithm.preemption import Preemption
+from orchestra.control.scheduling.cache import Ledger
+from orchestra.control.scheduling.model.pod_states import (
     mark_unschedulable,
 )
-from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
+from orchestra.control.scheduling.volume_constraints import VolumeNeeds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
     POD,

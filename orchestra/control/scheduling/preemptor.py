@@ -8,12 +8,18 @@ from typing import Final
 
 from orchestra.base.errors import NotFound, PreconditionFailed
 from orchestra.base.steps import Steps
-from orchestra.control.scheduling.ledger import Ledger
-from orchestra.control.scheduling.node_sets import union
-from orchestra.control.scheduling.preemption import Occupant, Preemption, choosing, occupant, why_hopeless
-from orchestra.control.scheduling.room import NodeReasons
-from orchestra.control.scheduling.shape import PodShape
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.algorithm.preemption import (
+    Occupant,
+    Preemption,
+    choosing,
+    occupant,
+    why_hopeless,
+)
+from orchestra.control.scheduling.algorithm.resource_fit import NodeReasons
+from orchestra.control.scheduling.cache import Ledger
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.node_sets import union
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import selected

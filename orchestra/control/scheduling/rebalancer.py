@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
+from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,

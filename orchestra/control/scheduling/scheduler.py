@@ -9,19 +9,19 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.binding import Binder
-from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
-from orchestra.control.scheduling.effort import Paused
-from orchestra.control.scheduling.ledger import Ledger
-from orchestra.control.scheduling.nearest import NearestNodes
-from orchestra.control.scheduling.pod_states import (
+from orchestra.control.scheduling.cache import Ledger
+from orchestra.control.scheduling.model.pod_shape import PodShape, as_placed, shape_of
+from orchestra.control.scheduling.model.pod_states import (
     has_new_needs,
     matters,
 )
-from orchestra.control.scheduling.preemption import Preemption
+from orchestra.control.scheduling.model.work_budget import Paused
+from orchestra.control.scheduling.nearest_node import NearestNodes
 from orchestra.control.scheduling.preemptor import Preemptor
-from orchestra.control.scheduling.shape import PodShape, as_placed, shape_of
-from orchestra.control.scheduling.trial import why_unplaced
+from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.kinds import (
     CSI_DRIVER,
     CSI_STORAGE_CAPACITY,

@@ -5,9 +5,9 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.answer import Answer, advise, examine
+from orchestra.control.scheduling.advice.explanation import Answer, advise, examine
 from orchestra.control.scheduling.advice.model import Model
-from orchestra.control.scheduling.advice.rehearsal import rehearse
+from orchestra.control.scheduling.advice.simulation import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
 from orchestra.control.why.reading import Reading
 from orchestra.control.why.subjects import Subjects

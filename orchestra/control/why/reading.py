@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
 from orchestra.control.scheduling.advice.model import Facts
-from orchestra.control.scheduling.advice.requests import Usages
+from orchestra.control.scheduling.advice.request_sizing import Usages
 from orchestra.control.why.storage import ListedStorage
 from orchestra.objects import kinds
 from orchestra.objects.kinds import Kind, UntypedObject, kind_of, name_of

@@ -6,8 +6,8 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, cast
 
 from orchestra.control.scheduling.advice.subject import draft_uid, is_draft
-from orchestra.control.scheduling.claims import NO_SPACE, PodClaims
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.volume_constraints import NO_SPACE, PodClaims
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults

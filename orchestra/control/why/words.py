@@ -1,10 +1,10 @@
 """Puts what is in a pod's way, and the advice for it, into sentences."""
 
-from orchestra.control.scheduling.advice.answer import Answer
 from orchestra.control.scheduling.advice.changes import commands_of
+from orchestra.control.scheduling.advice.explanation import Answer
+from orchestra.control.scheduling.advice.formatting import as_sentence, some
 from orchestra.control.scheduling.advice.reasons import nearest_text
 from orchestra.control.scheduling.advice.search import Advice
-from orchestra.control.scheduling.advice.words import as_sentence, some
 
 
 def nearest_of(answer: Answer) -> str:

@@ -12,9 +12,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan
 from orchestra.master.backups.contents import contents_of
+from orchestra.master.backups.destinations import Place, open_place
 from orchestra.master.backups.job import Job, Outcome
-from orchestra.master.backups.places import Place, open_place
-from orchestra.master.backups.trial import restore_on_trial
+from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
 from orchestra.store.replication.backup import check_backup
 

@@ -30,13 +30,13 @@ from orchestra.base import log as logs
 from orchestra.base.errors import OrchestraError
 from orchestra.base.live_settings import Live
 from orchestra.master.parts import MasterParts
-from orchestra.master.processes import handing
+from orchestra.master.processes import connection_handoff
+from orchestra.master.processes.forwarding import Passing
 from orchestra.master.processes.link import Link
 from orchestra.master.processes.linked_backend import LinkedAudit, LinkedBackend, LinkedUploads
 from orchestra.master.processes.linked_store import REVISION_BYTES, LinkedStore, SharedRevision
-from orchestra.master.processes.passing import Passing
-from orchestra.master.processes.scrapes import merged
-from orchestra.master.processes.view import CONTROLLERS, EXCHANGE_SECONDS, View, Welcome
+from orchestra.master.processes.metrics import merged
+from orchestra.master.processes.shared_state import CONTROLLERS, EXCHANGE_SECONDS, View, Welcome
 from orchestra.master.run import STOP_GRACE_SECONDS, assemble, tune_process
 from orchestra.master.settings import MasterSettings
 from orchestra.master.splitting import load_runner
@@ -105,7 +105,7 @@ class Child:
                 await import_in_thread("orchestra.api.rest.assembly")
                 server.rpc.open()
             try:
-                supervisor.start("connections", partial(handing.receive, connections, server.rpc))
+                supervisor.start("connections", partial(connection_handoff.receive, connections, server.rpc))
                 await self._link.call("ready", address)
                 supervisor.start("silence", self._watch_silence)
                 await self._stop.wait()

@@ -13,7 +13,7 @@ from orchestra.api.grpc.members import Members
 from orchestra.images.registry.disk import Disk, Draft
 from orchestra.images.registry.uploads import Uploads
 from orchestra.master.processes.link import Link
-from orchestra.master.processes.view import View
+from orchestra.master.processes.shared_state import View
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.audit import AuditLog, AuditSettings
 from orchestra.security.access.gate import Gate

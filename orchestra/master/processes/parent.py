@@ -20,14 +20,14 @@ from orchestra.aio.waiting import first_of, run_to_completion
 from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.master.parts import MasterParts
-from orchestra.master.processes import handing
+from orchestra.master.processes import connection_handoff
+from orchestra.master.processes.child_services import Served
+from orchestra.master.processes.forwarding import Passing
 from orchestra.master.processes.link import Link
 from orchestra.master.processes.linked_store import REVISION_BYTES, SharedRevision
-from orchestra.master.processes.passing import Passing
+from orchestra.master.processes.metrics import merged
 from orchestra.master.processes.process import Process, started
-from orchestra.master.processes.scrapes import merged
-from orchestra.master.processes.served import Served
-from orchestra.master.processes.view import CONTROLLERS, EXCHANGE_SECONDS, STORE, View, Welcome
+from orchestra.master.processes.shared_state import CONTROLLERS, EXCHANGE_SECONDS, STORE, View, Welcome
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import backups_v1_pb2 as backup
 from orchestra.security.auth.limits import Charges
@@ -234,19 +234,21 @@ class Parent:
 
     def _hand_over(self, transport: asyncio.BaseTransport, first: bytes) -> bool:
         """Gives a new connection to another process, and returns whether it is gone from this one."""
-        if handing.is_of_machine(first, self._backend.gate.keys.is_secure):
+        if connection_handoff.is_of_machine(first, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
             # While the control plane starts, a machine waits for it only if there is no other master.
             # Otherwise it is disconnected and dials another one. In this process it would stay for good.
             waits = self._has_moved.is_set() and len(self._backend.names()) == 1
             if control is not None and (control.is_ready or waits):
-                handing.send(control.connections, transport, first)
+                connection_handoff.send(control.connections, transport, first)
                 return True
             return self._has_moved.is_set()
         able = [
             each for each in self._processes.values() if each.takes_connections and each.name != CONTROLLERS
         ]
-        return bool(able) and handing.send(able[next(self._turns) % len(able)].connections, transport, first)
+        return bool(able) and connection_handoff.send(
+            able[next(self._turns) % len(able)].connections, transport, first
+        )
 
     def _view(self) -> View:
         backend = self._backend

@@ -14,7 +14,7 @@ from orchestra import __version__
 from orchestra.aio.waiting import in_daemon_thread, run_to_completion
 from orchestra.base.errors import OrchestraError
 from orchestra.master.processes.link import Link
-from orchestra.master.processes.view import EXCHANGE_SECONDS
+from orchestra.master.processes.shared_state import EXCHANGE_SECONDS
 from orchestra.security.auth.limits import Charges
 
 # A process that has not answered for this long gets no new connections, and after the second time it is

@@ -17,7 +17,7 @@ from orchestra.cli.main import run
 from orchestra.client import Client, Credentials
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.local.addresses import free_ports
-from orchestra.master.embedded import open_embedded
+from orchestra.master.embedded_backend import open_embedded
 from orchestra.master.run import serve
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.auth.default_roles import default_bindings, default_roles

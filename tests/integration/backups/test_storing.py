@@ -12,8 +12,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.destinations import open_place
 from orchestra.master.backups.job import Job, Outcome
-from orchestra.master.backups.places import open_place
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.s3 import PART_BYTES
 from orchestra.master.backups.settings import BucketAddress

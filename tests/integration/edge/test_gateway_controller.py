@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.edge.waking import EdgeWaker

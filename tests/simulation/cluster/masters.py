@@ -17,8 +17,8 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
-from orchestra.master.embedded import EmbeddedBackend
-from orchestra.master.hello import HelloResponder
+from orchestra.master.embedded_backend import EmbeddedBackend
+from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.control.agents import load_feed
-from orchestra.control.agents.load_recounts import Recounts
+from orchestra.control.agents.feeds import loads
+from orchestra.control.agents.feeds.load_resampling import Recounts
 from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
 from orchestra.control.controllers.autoscaling.plans.history import History
 from orchestra.control.controllers.custom_resources.definitions import (
@@ -96,7 +96,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     "new pods count beside old measurements": (
         (replica_calculator, "_latecomers", lambda real: lambda *_: []),
         # A recount or a steady report would replace the old ones.
-        (load_feed, "POLL_SECONDS", lambda real: 2 * real),
+        (loads, "POLL_SECONDS", lambda real: 2 * real),
         (Recounts, "take", lambda real: lambda self, node, report: self._loads.take(node, report)),
     ),
     "pods that have left are forgotten": (

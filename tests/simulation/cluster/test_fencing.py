@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.agents.pace import LEASE_EXTENSION_MS_MAX
+from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from tests.seeds import seeds

@@ -4,7 +4,7 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
-from orchestra.master.maintenance import start_maintenance
+from orchestra.master.leader.maintenance import start_maintenance
 from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.nodes import reboots

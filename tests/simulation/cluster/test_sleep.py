@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.agents import rounds
+from orchestra.control.agents.delivery import rounds
 from orchestra.control.controllers.scale_to_zero import plans
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, wakes, waking_replicas
 from orchestra.pb import agent_v1_pb2 as wire

@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.master import health
+from orchestra.master.membership import health
 from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.model import Event
 from tests.simulation.cluster import convergence

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.errors import TooManyRequests
-from orchestra.master.processes.scrapes import merged
+from orchestra.master.processes.metrics import merged
 from orchestra.master.splitting import Machine, processes_for, this_machine
 from orchestra.security.auth.limits import CallerLimits, Charges, Usage
 from orchestra.security.auth.model import User

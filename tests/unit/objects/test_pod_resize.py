@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from orchestra.control.scheduling.pod_states import mark_unschedulable
+from orchestra.control.scheduling.model.pod_states import mark_unschedulable
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults

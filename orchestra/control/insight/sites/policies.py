@@ -8,7 +8,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import Observation
 from orchestra.control.insight.sources import Sources
-from orchestra.control.scheduling.advice.words import some
+from orchestra.control.scheduling.advice.formatting import some
 from orchestra.objects import kinds
 from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
 from orchestra.objects.traffic.selecting import PolicySelections

@@ -22,7 +22,7 @@ from orchestra.control.insight.sites.policies import ProxyPolicies
 from orchestra.control.insight.sites.rules import Backend
 from orchestra.control.insight.sites.sockets import PodId, SocketCache
 from orchestra.control.insight.sources import Sources
-from orchestra.control.scheduling.advice.words import counted
+from orchestra.control.scheduling.advice.formatting import counted
 from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.network.dns_service import is_served_by_nodes

@@ -12,7 +12,7 @@ from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import listing
 from orchestra.control.insight.sites.observations import GRACE_NS, Cause, Observation
 from orchestra.control.insight.sites.sockets import Measured
-from orchestra.control.scheduling.advice.words import some
+from orchestra.control.scheduling.advice.formatting import some
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.objects.printers.ages import time_ns

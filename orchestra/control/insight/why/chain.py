@@ -16,7 +16,7 @@ from orchestra.control.insight.history.marking import mark_of
 from orchestra.control.insight.refs import Name, application_of_pod
 from orchestra.control.insight.rights import Rights
 from orchestra.control.insight.why.containers import container_steps
-from orchestra.control.scheduling.advice.words import counted
+from orchestra.control.scheduling.advice.formatting import counted
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
 from orchestra.objects.findings.cluster import node_findings

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import Name
-from orchestra.control.scheduling.advice.words import amount_text, counted
+from orchestra.control.scheduling.advice.formatting import amount_text, counted
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
 from orchestra.control.insight.rights import Rights, listing
-from orchestra.control.scheduling.advice.words import as_sentence
+from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.control.why.asking import ask
 from orchestra.control.why.reading import Reading, TooLarge
 from orchestra.control.why.words import advice_of, obstacle_of

@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import NotFound
-from orchestra.control.agents.usage import ANSWER_SECONDS
+from orchestra.control.agents.requests.usage import ANSWER_SECONDS
 from orchestra.control.insight.addresses import selects
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.rights import Rights
@@ -21,7 +21,7 @@ from orchestra.control.insight.sites.services import ServiceChecks
 from orchestra.control.insight.sites.sockets import SocketCache
 from orchestra.control.insight.sources import Sources
 from orchestra.control.insight.why.chain import Advise, Chain
-from orchestra.control.scheduling.advice.words import counted, some
+from orchestra.control.scheduling.advice.formatting import counted, some
 from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS

@@ -8,6 +8,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.commands import edit_words, edited, patch_words, target_of
+from orchestra.control.scheduling.advice.formatting import amount_text, some
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.reasons import (
     UNSCHEDULABLE_TAINT,
@@ -15,10 +16,9 @@ from orchestra.control.scheduling.advice.reasons import (
     requirement_text,
     unmet,
 )
-from orchestra.control.scheduling.advice.requests import STEPS, Usages, use_of
+from orchestra.control.scheduling.advice.request_sizing import STEPS, Usages, use_of
 from orchestra.control.scheduling.advice.subject import Edit, Subject
-from orchestra.control.scheduling.advice.words import amount_text, some
-from orchestra.control.scheduling.shape import SCHEDULER_NAME, PodShape
+from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import JOB, POD, kind_of
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from orchestra.control.scheduling.advice.requests import WHOLE_POD, resources_in
+from orchestra.control.scheduling.advice.request_sizing import WHOLE_POD, resources_in
 from orchestra.control.scheduling.advice.subject import Edit, Subject
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of

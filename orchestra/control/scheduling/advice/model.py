@@ -8,9 +8,9 @@ from functools import partial
 from typing import Protocol
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.shape import PodShape, shape_of
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.admission.priorities import HIGHEST
 from orchestra.objects.pods.phases import FINISHED

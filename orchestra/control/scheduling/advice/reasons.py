@@ -5,13 +5,13 @@ from itertools import islice
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.words import amount_text, counted, some
-from orchestra.control.scheduling.cycle import Cycle, Obstacle
-from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.advice.formatting import amount_text, counted, some
+from orchestra.control.scheduling.algorithm.cycle import Cycle, Obstacle
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.placement_rules import Spread
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins import affinity, pod_affinity, spreading
 from orchestra.control.scheduling.plugins.ports import conflicts
-from orchestra.control.scheduling.rules import Spread
-from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.placement import pinned_node, term_matches
 from orchestra.pb import core

@@ -10,10 +10,10 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.changes import Change, Proposer, Size, for_hold
 from orchestra.control.scheduling.advice.commands import edited, patch_words, spec_of, target_of
+from orchestra.control.scheduling.advice.formatting import amount_text, counted, some
 from orchestra.control.scheduling.advice.model import Model
 from orchestra.control.scheduling.advice.reasons import HOSTNAME, Reason
-from orchestra.control.scheduling.advice.rehearsal import Outcome, rehearse
-from orchestra.control.scheduling.advice.requests import (
+from orchestra.control.scheduling.advice.request_sizing import (
     STEPS,
     WHOLE_POD,
     Usages,
@@ -23,8 +23,8 @@ from orchestra.control.scheduling.advice.requests import (
     total_with,
     use_of,
 )
+from orchestra.control.scheduling.advice.simulation import Outcome, rehearse
 from orchestra.control.scheduling.advice.subject import Order, Subject
-from orchestra.control.scheduling.advice.words import amount_text, counted, some
 from orchestra.objects.kinds import DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, kind_of
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.objects.volumes import claim_names

@@ -1,9 +1,9 @@
 """nodeSelector and node affinity."""
 
-from orchestra.control.scheduling.node_sets import Levels, rescaled
-from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.model.node_sets import Levels, rescaled
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
-from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.pods.placement import affinity_allows, term_matches
 
 REFUSAL = "node(s) didn't match Pod's node affinity/selector"

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
-from orchestra.control.scheduling.census import Tally
-from orchestra.control.scheduling.node_sets import Levels, NodeSet
-from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.rules import Spread, Term
-from orchestra.control.scheduling.shape import PodShape
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.node_sets import Levels, NodeSet
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.placement_rules import Spread, Term
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.control.scheduling.model.topology_counts import Tally
 
 MAX_SCORE: Final = 100
 

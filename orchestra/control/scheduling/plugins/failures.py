@@ -1,6 +1,6 @@
 """Keeps pods away from nodes where pods of the same owner have failed."""
 
-from orchestra.control.scheduling.node_sets import Levels, union
+from orchestra.control.scheduling.model.node_sets import Levels, union
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 
 

@@ -2,7 +2,7 @@
 
 from functools import lru_cache
 
-from orchestra.control.scheduling.node_sets import Levels, add, rescaled, union
+from orchestra.control.scheduling.model.node_sets import Levels, add, rescaled, union
 from orchestra.control.scheduling.plugins.contract import Candidates
 from orchestra.control.scheduling.plugins.spreading import siblings
 from orchestra.images.oci.errors import FormatError

@@ -1,7 +1,7 @@
 """The isolation that a pod's security context needs."""
 
-from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.isolation import (
     IDS_LABEL,
     OWN_USERS,

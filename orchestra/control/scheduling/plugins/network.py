@@ -1,7 +1,7 @@
 """The filters for pods that need a network namespace of their own, or the enforcement of policies."""
 
-from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 
 
 class NodePodNetwork:

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.control.scheduling.census import Query
-from orchestra.control.scheduling.node_sets import Levels, add, rescaled
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.node_sets import Levels, add, rescaled
+from orchestra.control.scheduling.model.placement_rules import Term
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.control.scheduling.model.topology_counts import Query
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Bar, Candidates
-from orchestra.control.scheduling.rules import Term
-from orchestra.control.scheduling.shape import PodShape
-from orchestra.control.scheduling.view import ClusterView
 
 AFFINITY: Final = "node(s) didn't match pod affinity rules"
 ANTI_AFFINITY: Final = "node(s) didn't match pod anti-affinity rules"

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.shape import ANY_ADDRESS, PodShape
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import ANY_ADDRESS, PodShape
 
 # The protocol, the address and the port.
 HostPort = tuple[str, str, int]

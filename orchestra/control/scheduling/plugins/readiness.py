@@ -1,7 +1,7 @@
 """Cordoned nodes and nodes that are not ready."""
 
-from orchestra.control.scheduling.nodes import NodeView
-from orchestra.control.scheduling.shape import PodShape, Taint
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 
 
 class NodeUnschedulable:

@@ -1,9 +1,9 @@
 """Resources: the requests of pods against what their node has."""
 
-from orchestra.control.scheduling.node_sets import Levels
-from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.model.node_sets import Levels
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
-from orchestra.control.scheduling.shape import PodShape
 
 
 class NodeResourcesFit:

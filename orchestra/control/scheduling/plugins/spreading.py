@@ -5,14 +5,14 @@ from functools import lru_cache
 from math import log
 from typing import Final
 
-from orchestra.control.scheduling.census import EACH_NODE, EACH_ZONE, ZONE, Query, Tally
-from orchestra.control.scheduling.node_sets import Levels, NodeSet, add, rescaled, union
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.node_sets import Levels, NodeSet, add, rescaled, union
+from orchestra.control.scheduling.model.placement_rules import Spread
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.control.scheduling.model.topology_counts import EACH_NODE, EACH_ZONE, ZONE, Query, Tally
 from orchestra.control.scheduling.plugins.affinity import NodeAffinity
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Bar, Candidates
 from orchestra.control.scheduling.plugins.taints import TaintToleration
-from orchestra.control.scheduling.rules import Spread
-from orchestra.control.scheduling.shape import PodShape
-from orchestra.control.scheduling.view import ClusterView
 
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
 UNLABELLED: Final = f"{SKEWED} (missing required label)"

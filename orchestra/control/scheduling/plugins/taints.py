@@ -1,9 +1,9 @@
 """Taints and tolerations."""
 
-from orchestra.control.scheduling.node_sets import Levels, rescaled
-from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.model.node_sets import Levels, rescaled
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
-from orchestra.control.scheduling.shape import PodShape
 
 
 class TaintToleration:

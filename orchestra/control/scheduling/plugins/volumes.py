@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from orchestra.control.scheduling.node_sets import NodeSet, union
-from orchestra.control.scheduling.nodes import Nodes, NodeView
-from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.model.node_sets import NodeSet, union
+from orchestra.control.scheduling.model.nodes import Nodes, NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape
 
 
 def refusals(shape: PodShape, node: NodeView) -> Iterator[str]:

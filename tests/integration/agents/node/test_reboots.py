@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from orchestra.control.agents.registration import node_of, update_node_status
+from orchestra.control.agents.nodes.registration import node_of, update_node_status
 from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.reboots import Rebooter

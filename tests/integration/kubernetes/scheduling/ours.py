@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.shape import PodShape, shape_of
-from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.documents import object_of
 from orchestra.objects.generic.lifecycle import prepare_create

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from orchestra.api.grpc import wire
 from orchestra.base.clock import SystemClock
 from orchestra.base.varint import varint
-from orchestra.control.agents.outbox import order
+from orchestra.control.agents.delivery.outbox import order
 from orchestra.objects.envelopes import envelope_of
 from orchestra.objects.kinds import KINDS, POD, wrap
 from orchestra.pb import agent_v1_pb2 as agent

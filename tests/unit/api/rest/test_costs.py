@@ -12,9 +12,9 @@ from orchestra.api.rest import formats
 from orchestra.base.errors import Forbidden, TooLarge
 from orchestra.base.offloading import PAUSE
 from orchestra.control.controllers.network.plans import endpoint_slices
+from orchestra.control.scheduling.model.placement_rules import rules_of, tags_of
+from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.plugins.ports import conflicts
-from orchestra.control.scheduling.rules import rules_of, tags_of
-from orchestra.control.scheduling.shape import shape_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import ApiError, NotFound
-from orchestra.control.agents.registration import refusal
+from orchestra.control.agents.nodes.registration import refusal
 from orchestra.control.edge import proxies
 from orchestra.objects.kinds import ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, SECRET, SERVICE
 from orchestra.objects.manifests import load_documents

@@ -1,8 +1,8 @@
 """Short ways to write pods with rules of affinity and spread, and clusters with zones."""
 
-from orchestra.control.scheduling.shape import shape_of
+from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.pb import core
-from tests.unit.control.scheduling.test_cycle import cluster, node
+from tests.unit.control.scheduling.algorithm.test_cycle import cluster, node
 
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 

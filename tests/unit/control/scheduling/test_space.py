@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import Invalid
-from orchestra.control.scheduling.claims import NO_SPACE
+from orchestra.control.scheduling.volume_constraints import NO_SPACE
 from orchestra.objects import volumes
 from orchestra.objects.kinds import CSI_STORAGE_CAPACITY, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from tests.conformance.claims import claim, storage_class, user, volume

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from orchestra.control.agents.pace import pace_of
-from orchestra.control.agents.vouching import RETURN_SECONDS, RETURN_SLACKS
+from orchestra.control.agents.health.crash_detection import RETURN_SECONDS, RETURN_SLACKS
+from orchestra.control.agents.heartbeat_intervals import pace_of
 from orchestra_agent.masters.session.master_choice import Masters
 
 A, B, C = "10.0.0.1:7070", "10.0.0.2:7070", "10.0.0.3:7070"

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.control.agents.events import EVENTS_MAX
+from orchestra.control.agents.reports.events import EVENTS_MAX
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.masters.session.outbox import Outbox

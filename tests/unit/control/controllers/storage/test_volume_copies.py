@@ -17,7 +17,7 @@ from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.storage.volume_copies import VolumeCopiesReconciler
-from orchestra.control.scheduling.trial import why_unplaced
+from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects import volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.control.agents.volume_reports import apply_report
+from orchestra.control.agents.reports.volumes import apply_report
 from orchestra.control.controllers.storage.plans.claims import Surroundings, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED, plan_volume
 from orchestra.objects import volumes

@@ -1,0 +1,55 @@
+"""Writes what an agent reports of its node, while it is connected, to the Node's status."""
+
+import asyncio
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import ApiError, NotFound
+from orchestra.base.log import get_logger
+from orchestra.control.agents.nodes.registration import update_report
+from orchestra.objects.kinds import NODE
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import AUTHOR, node
+
+log = get_logger("agents")
+
+
+class NodeStatusWriter:
+    """Writes one session's newest NodeReport."""
+
+    def __init__(self, objects: ObjectStore, node: str) -> None:
+        self._objects = objects
+        self._node = node
+        self._newest = agent.NodeReport()
+        self._wake = asyncio.Event()
+
+    def take(self, report: agent.NodeReport) -> None:
+        """Queues a report in the place of an older one."""
+        self._newest = report
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Writes until cancelled; retries what cannot be written."""
+        AUTHOR.set(node(self._node))
+        backoff = Backoff(50, 2000, rng=self._objects.rng)
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            newest = self._newest
+            try:
+                await self._objects.mutate(
+                    NODE,
+                    "",
+                    self._node,
+                    lambda live, newest=newest: update_report(live, newest),  # type: ignore[misc]
+                    subresource="status",
+                )
+            except NotFound:
+                # The Node was deleted; the hub closes the session, and the agent registers again.
+                continue
+            except ApiError as error:
+                log.debug("cannot write a node report yet", node=self._node, why=error)
+                await asyncio.sleep(backoff.next_ms() / 1000)
+                self._wake.set()
+            else:
+                backoff.reset()

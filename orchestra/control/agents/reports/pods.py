@@ -1,0 +1,285 @@
+"""Writes an agent's pod reports to the API: statuses, mirrors of static pods, and removal of stopped pods."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import (
+    ApiError,
+    Conflict,
+    DeadlineExceeded,
+    Forbidden,
+    InternalError,
+    NotFound,
+    PreconditionFailed,
+    TooManyRequests,
+    Unavailable,
+)
+from orchestra.base.log import get_logger
+from orchestra.control.agents.reports.pod_status import merged_status
+from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored, proxy_name
+from orchestra.objects.times import time_from_ns
+from orchestra.objects.volumes import claim_names
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import meta
+from orchestra.store.informer import BY_NODE, Informer
+from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects.relief import run_workers, sleep_relieved
+
+log = get_logger("agents")
+
+# Writes under way for all agents together, so that a restart of the whole cluster does not starve the API.
+WRITES_AT_ONCE: Final = 256
+PENDING_MAX: Final = 20_000
+MIRRORS_MAX: Final = 256
+_RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
+
+
+class PodReportWriter:
+    """Writes one agent's pod reports: pods in parallel, each pod's newest report only.
+
+    A report is retried if the store cannot take it now, or if a webhook or a policy refuses it. Any other
+    error drops that report only.
+    Bound: PENDING_MAX pods.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        pods: Informer,
+        node: str,
+        writes: asyncio.Semaphore,
+        *,
+        is_restricted: bool = False,
+    ) -> None:
+        """Creates the writer for one node. `is_restricted` means that its agent has only a node's rights."""
+        self._is_restricted = is_restricted
+        self._objects = objects
+        self._pods = pods
+        self._node = node
+        self._writes = writes
+        self._pending: dict[str, agent.PodReport] = {}
+        # The uids of pods whose report is being written, or waits to be tried again.
+        self._writing: set[str] = set()
+        self._backoffs: dict[str, Backoff] = {}
+        # The tasks that hold `writes`.
+        self._turns: set[object] = set()
+        self._proxy_writes = asyncio.Lock()
+        self._wake = asyncio.Event()
+        self._idle = asyncio.Event()
+        self._idle.set()
+        self._begun = asyncio.Event()
+        # Uids of pods that have stopped, as the agent reported, and are still in the API.
+        self._finished: set[str] = set()
+        # Is called when reports are queued, so that run() need not run before.
+        self.on_work: Callable[[], None] | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every report taken so far is written."""
+        return self._idle.is_set()
+
+    def take(self, reports: Iterable[agent.PodReport]) -> None:
+        """Queues reports; a newer one replaces an older one of the same pod."""
+        for report in reports:
+            if report.uid in self._pending or len(self._pending) < PENDING_MAX:
+                self._pending[report.uid] = report
+            else:
+                log.warning("too many pod reports, one dropped", node=self._node, pod=report.name)
+        self._idle.clear()
+        self._wake.set()
+        if self.on_work is not None:
+            self.on_work()
+
+    def pod_stopping(self, pod: UntypedObject) -> None:
+        """A pod got its deletionTimestamp. If it has already stopped by itself, it is removed here."""
+        metadata = pod.metadata
+        if metadata.uid in self._finished:
+            self.take(
+                [
+                    agent.PodReport(
+                        namespace=metadata.namespace,
+                        name=metadata.name,
+                        uid=metadata.uid,
+                        status=pod.status,
+                        finished=True,
+                    )
+                ]
+            )
+
+    def pod_gone(self, uid: str) -> None:
+        """A pod was removed from the API."""
+        self._finished.discard(uid)
+
+    async def flushed(self) -> None:
+        """Returns when every report taken so far is written. Needs run()."""
+        await self._idle.wait()
+
+    def begin(self) -> None:
+        """Lets run() write.
+
+        Called once the node counts as alive: before that, the node controller sets its pods to not ready.
+        """
+        self._begun.set()
+
+    async def run(self) -> None:
+        """Writes until cancelled, from begin() on."""
+        await self._begun.wait()
+        await run_workers(self._step, 1, replace(authors.node(self._node), waiting=self._without_turn))
+
+    async def _step(self) -> None:
+        """Writes a batch. The next one begins early if a report waits for a webhook or for its next try."""
+        await self._wake.wait()
+        self._wake.clear()
+        batch = [self._pending.pop(uid) for uid in tuple(self._pending) if uid not in self._writing]
+        self._writing.update(report.uid for report in batch)
+        if len(batch) == 1:
+            # The usual single write needs no task of its own.
+            await self._see_to(batch[0])
+        else:
+            await asyncio.gather(*map(self._see_to, batch))
+        if not self._pending and not self._writing:
+            self._idle.set()
+
+    async def _see_to(self, report: agent.PodReport) -> None:
+        uid = report.uid
+        try:
+            if await self._try_write(report):
+                self._backoffs.pop(uid, None)
+            else:
+                self._pending.setdefault(uid, report)
+                backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
+                await sleep_relieved(backoff.next_ms() / 1000)
+        finally:
+            self._writing.discard(uid)
+            if uid in self._pending:
+                self._wake.set()
+
+    def _without_turn(self) -> contextlib.AbstractContextManager[None]:
+        """Gives up the task's turn among the writes of all agents, if it has one."""
+        if (task := asyncio.current_task()) in self._turns:
+            self._turns.remove(task)
+            self._writes.release()
+        return contextlib.nullcontext()
+
+    async def _try_write(self, report: agent.PodReport) -> bool:
+        """Returns False if the report has to be retried."""
+        await self._writes.acquire()
+        self._turns.add(asyncio.current_task())
+        try:
+            await yield_if_due()
+            await self._write(report)
+        except ApiError as error:
+            if error.is_from_review or isinstance(error, _RETRIED):
+                tell = log.warning if error.is_from_review and report.uid not in self._backoffs else log.debug
+                tell("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
+                return False
+            if isinstance(error, NotFound | Conflict | PreconditionFailed):
+                # The pod is gone, or replaced by another of its name; the agent learns that from its orders.
+                self._finished.discard(report.uid)
+            else:
+                log.warning("pod report refused", node=self._node, pod=report.name, why=str(error))
+        except Exception as error:  # noqa: BLE001 - one bad report must not stop the others
+            log.error("cannot write a pod report", error, node=self._node, pod=report.name)
+        finally:
+            self._without_turn()
+        return True
+
+    async def _write(self, report: agent.PodReport) -> None:
+        if self._is_proxy(report):
+            # The next pod of that name follows at once, and their writes must not overtake each other.
+            async with self._proxy_writes:
+                with authors.writing_as(authors.EXEMPT):
+                    await self._write_mirror(report)
+            return
+        if report.HasField("manifest"):
+            await self._write_mirror(report)
+            return
+        known = self._pods.get(report.namespace, report.name)
+        if report.finished:
+            self._finished.add(report.uid)
+        if report.finished and known is not None and self._may_remove(known, report.uid):
+            if known.metadata.finalizers:
+                await self._write_status(report)
+            await self._remove(report.namespace, report.name, report.uid)
+        else:
+            await self._write_status(report)
+
+    def _is_proxy(self, report: agent.PodReport) -> bool:
+        """Whether a report is of the node's proxy. That runs anyway, so a review would only hide it."""
+        names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
+        return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
+
+    def _may_remove(self, pod: UntypedObject, uid: str) -> bool:
+        """Whether the pod is this node's, and is being deleted or mirrors a static pod."""
+        metadata = pod.metadata
+        is_own = metadata.uid == uid and pod.spec.nodeName == self._node
+        return bool(is_own and (metadata.HasField("deletionTimestamp") or mirrored(pod)))
+
+    async def _write_mirror(self, report: agent.PodReport) -> None:
+        """Makes a static pod's mirror match the manifest on the node, which decides over the API."""
+        found: UntypedObject | None = None
+        with contextlib.suppress(NotFound):
+            found = await self._objects.get(POD, report.namespace, report.name)
+        wanted = mirror_of(report.manifest)
+        if found is not None and not (mirrored(found) and found.spec.nodeName == self._node):
+            log.warning("no mirror for a static pod: its name is taken", node=self._node, pod=report.name)
+            return
+        if found is not None and (report.finished or mirrored(found) != mirrored(wanted)):
+            if report.finished and mirrored(found) != mirrored(wanted):
+                return
+            # An agent that starts with another manifest also reports the old mirror as finished.
+            with contextlib.suppress(NotFound):
+                await self._remove(report.namespace, report.name, found.metadata.uid)
+            found = None
+        if report.finished:
+            return
+        if found is None:
+            self._check_mirror(wanted, report)
+            found = await self._objects.create(wanted)
+        mirror_report = agent.PodReport()
+        mirror_report.CopyFrom(report)
+        mirror_report.uid = found.metadata.uid
+        await self._write_status(mirror_report)
+
+    def _check_mirror(self, mirror: UntypedObject, report: agent.PodReport) -> None:
+        """Without this, a node could start pods elsewhere, and have any Secret or volume sent to it.
+
+        Raises: Forbidden.
+        """
+        metadata = mirror.metadata
+        if (metadata.namespace, metadata.name, mirror.spec.nodeName) != (
+            report.namespace,
+            report.name,
+            self._node,
+        ) or not mirrored(mirror):
+            raise Forbidden("a node can only mirror a static pod of its own")
+        if self._is_restricted and (config_references(mirror) or metadata.ownerReferences):
+            raise Forbidden("a static pod cannot refer to Secrets, ConfigMaps or owners: give it a hostPath")
+        if self._is_restricted and (claim_names(mirror) or mirror.spec.resourceClaims):
+            raise Forbidden("a static pod cannot refer to claims: give it a hostPath")
+        if (
+            self._is_restricted
+            and sum(bool(mirrored(pod)) for pod in self._pods.by_index(BY_NODE, self._node)) >= MIRRORS_MAX
+        ):
+            raise Forbidden(f"the API shows at most {MIRRORS_MAX} static pods of a node")
+
+    async def _write_status(self, report: agent.PodReport) -> None:
+        now = time_from_ns(self._objects.clock.wall_ns())
+        await self._objects.report_status(
+            report.namespace,
+            report.name,
+            report.uid,
+            lambda pod: merged_status(pod, report.status, self._node, now),
+        )
+
+    async def _remove(self, namespace: str, name: str, uid: str) -> None:
+        options = meta.DeleteOptions(gracePeriodSeconds=0, preconditions=meta.Preconditions(uid=uid))
+        await self._objects.delete(POD, namespace, name, options)
+        self._finished.discard(uid)

@@ -1,0 +1,155 @@
+"""Records on each PersistentVolume what the agent that holds it has done: provided it, or erased it.
+
+An agent can change nothing else of a volume, unless it knows a newer version of it (see held_volumes).
+"""
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import ApiError, BadRequest, Invalid, NotFound, PreconditionFailed
+from orchestra.base.log import get_logger
+from orchestra.control.agents.reports.volume_recovery import believe, brought_back
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.objects import volumes
+from orchestra.objects.kinds import PERSISTENT_VOLUME, POD
+from orchestra.objects.volumes.failover_readiness import claim_of
+from orchestra.objects.volumes.versions import FAILURE, FOUND
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import storage
+from orchestra.store.events import Recorder
+from orchestra.store.informer import BY_NODE, Informers
+from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects.relief import run_workers, sleep_relieved
+
+log = get_logger("agents")
+
+_FAILURE_CHARS_MAX: Final = 1000
+_HELD_MAX: Final = 4096
+
+
+def apply_report(node: str, report: agent.VolumeReport, volume: storage.PersistentVolume) -> bool:
+    """Writes a report into the volume's annotations, in place.
+
+    Returns False and changes nothing if the report is outdated, or if this node has no right to make it.
+    """
+    annotations = volume.metadata.annotations
+    if report.erased and volumes.is_to_erase(volume) and node in volumes.holders(volume):
+        annotations[volumes.ERASED_ON] = ",".join(
+            sorted({node, *volumes.listed_nodes(volume, volumes.ERASED_ON)})
+        )
+        return True
+    if node == volumes.node_of(volume) and report.provided == volume.spec.capacity["storage"].string:
+        annotations[volumes.PROVIDED] = report.provided
+        annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"
+        annotations.pop(FAILURE, None)
+        return True
+    if node == volumes.node_of(volume) and report.failure and not volumes.is_to_erase(volume):
+        annotations[FAILURE] = report.failure[:_FAILURE_CHARS_MAX]
+        return True
+    return False
+
+
+class VolumeReportWriter:
+    """Writes the VolumeReports of one agent's session to the store.
+
+    Bound: one waiting report for each volume that the node holds, and _HELD_MAX for others.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        informers: Informers,
+        recorder: Recorder,
+        node: str,
+        restored_ns: int | None,
+    ) -> None:
+        self._objects = objects
+        self._restored_ns = restored_ns
+        self._pods = informers.of(POD)
+        self._volumes = informers.of(PERSISTENT_VOLUME)
+        self._recorder = recorder
+        self._node = node
+        self._waiting: dict[str, agent.VolumeReport] = {}
+        # The volumes whose report is being written, or waits to be tried again.
+        self._writing: set[str] = set()
+        self._backoff = Backoff(50, 2000, rng=objects.rng)
+        self._wake = asyncio.Event()
+
+    def take(self, report: agent.VolumeReport) -> None:
+        """Queues a report in the place of an older one. A failure becomes an event."""
+        volume = self._volumes.get("", report.name)
+        if report.HasField("held"):
+            is_taken = report.held.metadata.name == report.name and len(self._waiting) < _HELD_MAX
+        else:
+            is_taken = (
+                volume is not None
+                and volume.metadata.uid == report.uid
+                and self._node in volumes.holders(volume)
+            )
+        if not is_taken:
+            log.debug("report ignored: not the node's volume", node=self._node, volume=report.name)
+            return
+        if report.failure:
+            self._recorder.record(volume, "Warning", "VolumeFailed", report.failure, host=self._node)
+        self._waiting[report.name] = report
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Writes until cancelled; retries what cannot be written."""
+        await run_workers(self._step, 1, authors.node(self._node))
+
+    async def _step(self) -> None:
+        while (name := next((each for each in self._waiting if each not in self._writing), None)) is None:
+            self._wake.clear()
+            await self._wake.wait()
+        report = self._waiting.pop(name)
+        self._writing.add(name)
+        try:
+            await self._write(report)
+        except (NotFound, PreconditionFailed):
+            log.debug("report ignored: its volume is gone", node=self._node, volume=name)
+        except ApiError as error:
+            if isinstance(error, BadRequest | Invalid) and not error.is_from_review:
+                log.warning("a volume report is refused", node=self._node, volume=name, why=error)
+            else:
+                log.debug("cannot write a volume report yet", node=self._node, why=error)
+                self._waiting.setdefault(name, report)
+                await sleep_relieved(self._backoff.next_ms() / 1000)
+        else:
+            self._backoff.reset()
+        finally:
+            self._writing.discard(name)
+            self._wake.set()
+
+    async def _write(self, report: agent.VolumeReport) -> None:
+        objects = self._objects
+        name = report.name
+        if not report.HasField("held"):
+            change = partial(apply_report, self._node, report)
+            await objects.mutate(PERSISTENT_VOLUME, "", name, change, uid=report.uid)
+            return
+        before = self._volumes.get("", name)
+        if before is not None:
+            change = partial(believe, self._node, report, self._restored_ns, objects.clock.wall_ns())
+            volume = await objects.mutate(PERSISTENT_VOLUME, "", name, change)
+            if volumes.node_of(volume) != volumes.node_of(before):
+                await self._remove_pods(volume, volumes.node_of(before))
+        elif volume := brought_back(self._node, report, self._restored_ns):
+            volume = await objects.create(volume)
+        else:
+            return
+        found = volume.metadata.annotations.get(FOUND)
+        if found and (before is None or found != before.metadata.annotations.get(FOUND)):
+            log.warning(found, volume=name)
+            self._recorder.record(volume, "Warning", "VolumeFound", found, host=self._node)
+
+    async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
+        """Removes the volume's pods on its former node. They have ended before the volume left."""
+        namespace, claim = claim_of(volume)
+        for pod in self._pods.by_index(BY_NODE, node):
+            if pod.metadata.namespace == namespace and claim in volumes.claim_names(pod):
+                options = delete_options(pod)
+                options.gracePeriodSeconds = 0
+                await unless_gone(self._objects.delete(POD, namespace, pod.metadata.name, options))

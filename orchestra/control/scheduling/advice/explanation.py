@@ -1,0 +1,146 @@
+"""Explains where a subject's pods go, or why one of them goes nowhere and what would help."""
+
+from collections.abc import Sequence
+from dataclasses import field, replace
+from functools import partial
+from typing import Final
+
+from orchestra.base.records import dataclass
+from orchestra.control.scheduling.advice.formatting import some
+from orchestra.control.scheduling.advice.model import Model
+from orchestra.control.scheduling.advice.reasons import Examiner, Reason, distance
+from orchestra.control.scheduling.advice.request_sizing import Usages, Use, use_of
+from orchestra.control.scheduling.advice.search import Advice, Search
+from orchestra.control.scheduling.advice.simulation import Outcome, holds, preempt, rehearse
+from orchestra.control.scheduling.advice.subject import Order, Subject, unbound
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.objects.pods.admission.priorities import HIGHEST
+from orchestra.pb import core
+
+# Advice is searched for this many nodes, each the nearest of those with the same kinds of reasons.
+_NEAREST_MAX: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAnswer:
+    """Why a node does not fit a pod, or how well it does."""
+
+    name: str
+    reasons: Sequence[Reason]
+    # The weighted points of each score, for a node that fits.
+    scores: dict[str, int]
+
+    @property
+    def likeness(self) -> tuple[object, ...]:
+        """A value that is equal for nodes with the same kinds of reasons, or with the same scores."""
+        return (*((reason.kind, reason.key) for reason in self.reasons), *self.scores.values())
+
+
+@dataclass(slots=True)
+class Answer:
+    """The explanation of a subject. Its details are those of one pod."""
+
+    subject: Subject
+    outcome: Outcome
+    # The pod that was asked for, or else the first one without a node, or else the first one.
+    pod: core.Pod
+    shape: PodShape
+    # What keeps the pod off all nodes.
+    holds: Sequence[Reason]
+    # The nodes that fit, the best first, and then the others, the nearest first.
+    nodes: Sequence[NodeAnswer]
+    # For a DaemonSet, the further nodes that get no pod of it.
+    others: Sequence[NodeAnswer] = ()
+    # Whether preemption would help a pod that fits nowhere, as a sentence.
+    preemption: str = ""
+    # What the subject's running pods use of the resources that the nearest nodes lack.
+    uses: dict[str, Use] = field(default_factory=dict)
+    advice: Sequence[Advice] = ()
+    is_cut_short: bool = False
+
+    @property
+    def nearest(self) -> dict[str, Sequence[Reason]]:
+        """The reasons of the nodes that are nearest to fitting, one node for each combination of reasons."""
+        firsts: dict[object, NodeAnswer] = {}
+        for node in self.nodes:
+            firsts.setdefault(node.likeness if node.reasons else (), node)
+        return {node.name: node.reasons for node in list(firsts.values())[:_NEAREST_MAX]}
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether the pod gets no node."""
+        return self.pod is self.outcome.stuck
+
+
+def examine(model: Model, subject: Subject, uid: str = "") -> Answer:
+    """Rehearses a subject, and examines every node for one of its pods. `uid` asks for a certain pod."""
+    if asked := next((pod for pod in subject.waiting if pod.metadata.uid == uid), None):
+        subject = replace(subject, waiting=[asked, *(pod for pod in subject.waiting if pod is not asked)])
+    with model.trial():
+        outcome = rehearse(model, subject)
+        others = _unserved(model, subject, outcome) if subject.order is Order.BY_NODE else []
+    asked = asked or next((pod for pod in subject.placed if pod.metadata.uid == uid), None)
+    pod = asked or outcome.stuck or (*subject.waiting, *subject.placed)[0]
+    with model.trial():
+        if pod.spec.nodeName:
+            model.set_pod(pod.metadata.uid, pod)
+        else:
+            rehearse(model, subject, pod)
+        shape, obstacle = model.shape(unbound(pod))
+        held = [] if pod.spec.nodeName else holds(model, subject, pod, obstacle)
+        answer = Answer(subject, outcome, pod, shape, held, _nodes(model, pod, shape))
+        examined = {node.name for node in answer.nodes}
+        answer.others = [node for node in others if node.name not in examined]
+        if answer.is_stuck and answer.nodes and answer.nodes[0].reasons:
+            answer.preemption = _preemption(model, subject, pod, shape)
+    return answer
+
+
+def advise(model: Model, answer: Answer, usages: Usages) -> None:
+    """Adds the measurements and the advice to the answer for a pod that gets no node."""
+    subject = answer.subject
+    nearest = answer.nearest
+    for resource in {reason.key for each in nearest.values() for reason in each if reason.kind == "resource"}:
+        if use := use_of(resource, (*subject.placed, *subject.outdated), usages):
+            answer.uses[resource] = use
+    search = Search(model, subject, answer.outcome, usages)
+    answer.advice = search.run(answer.holds, nearest)
+    answer.is_cut_short = search.is_cut_short
+
+
+def _nodes(model: Model, pod: core.Pod, shape: PodShape) -> list[NodeAnswer]:
+    storage = model.facts.storage if shape.volume_nodes else None
+    space = storage.shortages(model.view, pod) if storage else {}
+    examiner = Examiner(model.cycle, shape, partial(model.name_in, pod.metadata.namespace), space)
+    scores = model.cycle.scores(shape)
+    nodes = [NodeAnswer(n.name, examiner.reasons(n), scores.get(n.name, {})) for n in examiner.candidates()]
+    return sorted(nodes, key=lambda node: (distance(node.reasons), -sum(node.scores.values()), node.name))
+
+
+def _unserved(model: Model, subject: Subject, outcome: Outcome) -> list[NodeAnswer]:
+    """Examines the nodes on which a DaemonSet has no pod after its rehearsal."""
+    pod = unbound((*subject.waiting, *subject.placed)[0])
+    pod.spec.affinity.nodeAffinity.CopyFrom(subject.source.spec.template.spec.affinity.nodeAffinity)
+    served = {each.spec.nodeName for each in subject.placed} | {each.node for each in outcome.placements}
+    return [
+        node for node in _nodes(model, pod, model.shape(pod)[0]) if node.reasons and node.name not in served
+    ]
+
+
+def _preemption(model: Model, subject: Subject, pod: core.Pod, shape: PodShape) -> str:
+    priority = pod.spec.priority
+    # A higher priority would be that of all replicas, and so would not evict one of them.
+    own = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
+    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, HIGHEST, own)
+    if found is None:
+        return "Preemption would not help, whatever the pod's priority."
+    victims = [each.pod for each in found.victims]
+    names = some([model.name_in(pod.metadata.namespace, each.metadata.uid) for each in victims])
+    highest = max((each.spec.priority for each in victims), default=0)
+    if highest < priority:
+        but = "its preemptionPolicy is Never" if pod.spec.preemptionPolicy == "Never" else "it is held back"
+        return f"The pod could preempt {names} on {found.node}, but {but}."
+    return (
+        f"Preemption does not help at the pod's priority of {priority}. "
+        f"Above {highest} it could evict {names} from {found.node}."
+    )

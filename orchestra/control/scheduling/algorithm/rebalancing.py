@@ -1,0 +1,226 @@
+"""Finds pods that the scheduler would place better if they were created again.
+
+A move mends a required rule of spread or anti-affinity that its pod breaks. Or it leaves the pod in no fuller
+domain for any of its rules, and in an emptier one for some. Or it leaves those as they are, and spreads its
+workload more evenly over the nodes, or else lowers the load of the fuller of its two nodes. None of that can
+go on indefinitely, so pods never move in circles.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from orchestra.base.records import dataclass
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler, shape_of
+from orchestra.control.scheduling.model.topology_counts import EACH_ZONE, Query, Tally
+from orchestra.control.scheduling.plugins.spreading import SKEWED, siblings, spreads_by_zone, tallies_of
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, UntypedObject, name_of
+from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.policies.budgets import selected
+from orchestra.objects.traffic.selecting import PolicySelections
+from orchestra.objects.volumes import claim_names
+from orchestra.objects.workloads.replacements import Workload
+from orchestra.pb import core, networking, policy
+
+OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)
+# A pod on which this annotation is "false" stays where it is.
+ANNOTATION: Final = "orchestra.dev/rebalance"
+# A move that only balances load must lower the load to this share. A smaller gain is not worth a restart.
+_LOAD_SHARE: Final = 0.9
+# The pods of a workload are considered on this many nodes, where they have the most company.
+_SOURCES_TRIED: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """The planned eviction of one pod, whose replacement is expected on a better node."""
+
+    pod: core.Pod
+    owner: UntypedObject
+    # The nodes among which the scheduler will choose. Each is better than the pod's present node.
+    targets: Sequence[str]
+    # How many pods of the workload are on the targets before the move.
+    there: int
+    reason: str
+
+    def has_helped(self, workload: Workload) -> bool:
+        """Whether the replacement is where the plan expected it."""
+        targets = set(self.targets)
+        return sum(pod.spec.nodeName in targets for pod in workload.ready) > self.there
+
+
+def rebooting(nodes: Iterable[core.Node]) -> str:
+    """Returns the node that is being rebooted, or "". Rebalancing pauses then: a reboot moves pods too."""
+    return next((name_of(n) for n in nodes if (reboot := reboot_of(n)) and reboot.stage in UNDER_WAY), "")
+
+
+def moves(
+    nodes: Iterable[core.Node],
+    pods: Iterable[core.Pod],
+    owners: Iterable[UntypedObject],
+    budgets: Iterable[policy.PodDisruptionBudget],
+    is_steady: Callable[[str], bool] = lambda node: True,
+    policies: Iterable[networking.NetworkPolicy] = (),
+    namespaces: Iterable[core.Namespace] = (),
+) -> Iterator[Move | None]:
+    """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
+
+    It yields None between short pieces of work, so that the caller can pause. `is_steady` tells whether a
+    node has been ready for long enough to get pods.
+    """
+    view = ClusterView()
+    selections = PolicySelections(policies)
+    # Pods are kept encoded, which takes a fifth of the memory.
+    owned: dict[str, list[bytes]] = {}
+    for namespace in namespaces:
+        view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
+    for node in nodes:
+        view.set_node(node)
+        yield None
+    for pod in pods:
+        if pod.status.phase not in FINISHED:
+            shape = shape_of(pod, selections.first_of(pod))
+            view.place(pod.metadata.uid, pod.spec.nodeName, shape)
+            owned.setdefault(shape.owner, []).append(pod.SerializeToString())
+        yield None
+    spent: dict[str, list[policy.PodDisruptionBudget]] = {}
+    for budget in budgets:
+        if budget.status.disruptionsAllowed < 1:
+            spent.setdefault(budget.metadata.namespace, []).append(budget)
+    candidates = []
+    for owner in sorted(owners, key=name_of):
+        workload = Workload(owner, list(map(core.Pod.FromString, owned.pop(owner.metadata.uid, ()))))
+        movable = _movable(workload, spent.get(owner.metadata.namespace, ()))
+        candidates.append((owner, [pod.SerializeToString() for pod in movable]))
+        yield None
+    yield from _sweep(view, candidates, is_steady)
+
+
+def _movable(workload: Workload, spent: Iterable[policy.PodDisruptionBudget]) -> list[core.Pod]:
+    spec = workload.owner.spec.template.spec
+    if spec.nodeName or not is_for_this_scheduler(spec):
+        return []
+    if not workload.can_spare_one:
+        return []
+    kept = {pod.metadata.uid for budget in spent for pod in selected(budget, workload.pods)}
+    return [pod for pod in workload.pods if pod.metadata.uid not in kept and not _stays(pod)]
+
+
+def _stays(pod: core.Pod) -> bool:
+    sources = (volume.volumeSource for volume in pod.spec.volumes)
+    has_data = any(each.HasField("emptyDir") or each.HasField("hostPath") for each in sources)
+    return has_data or bool(claim_names(pod)) or pod.metadata.annotations.get(ANNOTATION) == "false"
+
+
+def _sweep(
+    view: ClusterView,
+    candidates: Sequence[tuple[UntypedObject, list[bytes]]],
+    is_steady: Callable[[str], bool],
+) -> Iterator[Move | None]:
+    cycle = Cycle(view)
+    has_moved = True
+    while has_moved:
+        has_moved = False
+        for owner, encoded in candidates:
+            pods = list(map(core.Pod.FromString, encoded))
+            move = _best_move(cycle, owner, pods) if pods else None
+            if move is None or not all(map(is_steady, move.targets)):
+                yield None
+                continue
+            yield move
+            view.place(move.pod.metadata.uid, move.targets[0], _shape(view, move.pod))
+            del encoded[pods.index(move.pod)]
+            has_moved = True
+
+
+def _shape(view: ClusterView, pod: core.Pod) -> PodShape:
+    shape = view.placed_shape(pod.metadata.uid)
+    return shape_of(pod) if shape is None else shape
+
+
+class _Standing(NamedTuple):
+    """How much company a pod has on a node. The pod itself does not count, except in the load."""
+
+    # For each of its rules of spread and anti-affinity, the other pods in the node's domain.
+    crowding: tuple[int, ...]
+    siblings: int
+    load: float
+
+
+def _tallies(view: ClusterView, shape: PodShape) -> list[Tally]:
+    """Returns the counts that the pod's rules want to be low."""
+    found = [each[2] for kind in (True, False) for each in tallies_of(view, shape, is_required=kind)]
+    found += [
+        view.census.tally(Query((term.scope,)), term.key) for term in shape.rules.terms if term.weight < 0
+    ]
+    return [*found, siblings(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
+
+
+def _standings(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Standing]:
+    """Returns the standing that one more pod of the shape would have on each node."""
+    tallies = _tallies(view, shape)
+    own = siblings(view, shape)
+    found = []
+    for node in nodes:
+        cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
+        memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
+            node.allocatable.get("memory") or 1
+        )
+        crowding = tuple(each.count_at(node) for each in tallies)
+        found.append(_Standing(crowding, own.count_at(node), (cpu + memory) / 2))
+    return found
+
+
+def _is_better(new: _Standing, old: _Standing) -> bool:
+    if new.crowding != old.crowding:
+        return all(left <= right for left, right in zip(new.crowding, old.crowding, strict=True))
+    return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
+
+
+def _best_move(cycle: Cycle, owner: UntypedObject, pods: Sequence[core.Pod]) -> Move | None:
+    # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
+    by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
+    view = cycle.view
+    shape = _shape(cycle.view, by_age[-1])
+    sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
+    standings = dict(zip(sources, _standings(view, shape, sources), strict=True))
+    company = {node: (sum(each.crowding), each.siblings, each.load) for node, each in standings.items()}
+    ranked = sorted(sorted(sources, key=lambda node: node.name), key=company.__getitem__, reverse=True)
+    for node in ranked[:_SOURCES_TRIED]:
+        if move := _move_from(cycle, owner, sources[node], shape):
+            return move
+    return None
+
+
+def _move_from(cycle: Cycle, owner: UntypedObject, pod: core.Pod, shape: PodShape) -> Move | None:
+    view = cycle.view
+    uid = pod.metadata.uid
+    source = cycle.view.nodes[pod.spec.nodeName]
+    # The replacement may be placed while the pod is ending, or after it is gone.
+    view.place(uid, source.name, replace(shape, is_ending=True))
+    early = cycle.best(shape)
+    view.release(uid)
+    late = cycle.best(shape)
+    refusals = cycle.refusals(shape, source)
+    broken = [bar.reason for bar in cycle.bars(shape) if bar.nodes & source.bit and bar.yields_to_eviction]
+    targets = sorted({*early, *late}, key=lambda node: node.name)
+    old, *new = _standings(view, shape, [source, *targets])
+    view.place(uid, source.name, shape)
+    # Pods stay on a node that is cordoned or would refuse them for another reason.
+    if not early or not late or source in targets or set(refusals) - set(broken):
+        return None
+    if broken:
+        reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"
+    elif not all(_is_better(each, old) for each in new):
+        return None
+    elif all(each.siblings < old.siblings for each in new):
+        reason = f"{source.name} has {old.siblings + 1} of {owner.spec.replicas} replicas"
+    elif all(each.crowding != old.crowding for each in new):
+        reason = f"it is spread better away from {source.name}"
+    else:
+        reason = f"{source.name} is fuller"
+    return Move(pod, owner, [each.name for each in targets], sum(each.siblings for each in new), reason)

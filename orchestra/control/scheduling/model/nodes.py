@@ -1,0 +1,225 @@
+"""The nodes as the scheduler sees them, and their division into classes by any of their properties."""
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from copy import copy
+from typing import Any, Final, TypeVar
+
+from orchestra.base.records import dataclass
+from orchestra.control.scheduling.model.node_sets import ChangeLog, Levels, NodeSet, toggle
+from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
+from orchestra.control.scheduling.model.work_budget import Effort
+from orchestra.objects.pods.network import gives_addresses, why_no_policies
+from orchestra.objects.pods.resources import amounts_of
+from orchestra.pb import core
+
+K = TypeVar("K", bound=Hashable)
+
+PODS_ALLOWED: Final = 110
+# This many divisions are kept. The one that was used least recently is dropped.
+DIVISIONS_KEPT: Final = 1024
+
+
+class NodeView:
+    """One node, its resources, and what its pods request of them."""
+
+    __slots__ = (
+        "allocatable",
+        "bit",
+        "has_pod_network",
+        "host_ports",
+        "images",
+        "labels",
+        "name",
+        "number",
+        "pod_count",
+        "pods_allowed",
+        "ready",
+        "requested",
+        "scored_cpu_millis",
+        "scored_memory_bytes",
+        "taints",
+        "unschedulable",
+        "why_no_policies",
+    )
+
+    def __init__(self, name: str, number: int = 0) -> None:
+        self.name = name
+        self.number = number
+        # The set that has only this node.
+        self.bit: NodeSet = 1 << number
+        self.labels: Mapping[str, str] = {}
+        self.taints: tuple[Taint, ...] = ()
+        self.unschedulable = False
+        self.ready = False
+        self.has_pod_network = False
+        self.why_no_policies = ""
+        # Sizes in bytes, by each name of an image.
+        self.images: dict[str, int] = {}
+        self.allocatable: dict[str, int] = {}
+        self.pods_allowed = PODS_ALLOWED
+        self.requested: Counter[str] = Counter()
+        self.scored_cpu_millis = 0
+        self.scored_memory_bytes = 0
+        self.pod_count = 0
+        self.host_ports: Counter[tuple[str, str, int]] = Counter()
+
+    def update(self, node: core.Node) -> bool:
+        """Updates the view from a Node object. Returns whether anything has changed that filters read."""
+        before = self._described()
+        self.allocatable = amounts_of(node.status.allocatable)
+        self.pods_allowed = self.allocatable.pop("pods", PODS_ALLOWED)
+        self.labels = dict(node.metadata.labels)
+        self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
+        self.unschedulable = node.spec.unschedulable
+        self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
+        self.has_pod_network, self.why_no_policies = gives_addresses(node), why_no_policies(node)
+        self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
+        return self._described() != before
+
+    def _described(self) -> tuple[object, ...]:
+        network = self.has_pod_network, self.why_no_policies
+        return (
+            self.labels,
+            self.taints,
+            self.unschedulable,
+            self.ready,
+            self.allocatable,
+            self.pods_allowed,
+            network,
+        )
+
+    def copy(self) -> "NodeView":
+        """A view on which pods can be added and removed for a trial."""
+        trial = copy(self)
+        trial.requested, trial.host_ports = self.requested.copy(), self.host_ports.copy()
+        return trial
+
+    def count_pod(self, shape: PodShape, sign: int) -> None:
+        """Adds (sign 1) or removes (sign -1) a pod."""
+        for resource, amount in shape.requests:
+            self.requested[resource] += sign * amount
+        self.scored_cpu_millis += sign * shape.scored_cpu_millis
+        self.scored_memory_bytes += sign * shape.scored_memory_bytes
+        self.pod_count += sign
+        for port in shape.host_ports:
+            self.host_ports[port] += sign
+            if self.host_ports[port] <= 0:
+                del self.host_ports[port]
+
+    @property
+    def free_percent(self) -> int:
+        """The mean of the free shares of cpu and memory."""
+        cpu = self.allocatable.get("cpu") or 1
+        memory = self.allocatable.get("memory") or 1
+        free_cpu = max(0, cpu - self.scored_cpu_millis)
+        free_memory = max(0, memory - self.scored_memory_bytes)
+        return 50 * (free_cpu * memory + free_memory * cpu) // (cpu * memory)
+
+
+@dataclass(slots=True)
+class _Division:
+    classes: dict[Any, NodeSet]
+    # The class of each node, by the node's number.
+    values: list[Any]
+    position: int
+    # The numbers of the nodes whose classes have yet to be found.
+    due: list[int]
+
+
+# Stands in `_Division.values` for a number that no node has.
+_ABSENT: Final = object()
+
+
+class Nodes:
+    """Gives each node a number, and divides the nodes into classes by what their Node objects say."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, NodeView] = {}
+        # None stands for a number that is free.
+        self.by_number: list[NodeView | None] = []
+        self.all: NodeSet = 0
+        # For each name of an image, the nodes that have it, by its size there.
+        self.images: dict[str, Levels] = {}
+        self.effort = Effort()
+        self._changes = ChangeLog()
+        self._divisions: OrderedDict[Hashable, _Division] = OrderedDict()
+
+    def add(self, name: str) -> NodeView:
+        """Adds a node under the lowest free number."""
+        number = (~self.all & (self.all + 1)).bit_length() - 1
+        node = self.by_name[name] = NodeView(name, number)
+        self.by_number[number : number + 1] = [node]
+        self.all |= node.bit
+        self._changes.record(number)
+        return node
+
+    def update(self, node: NodeView, described: core.Node) -> bool:
+        """Updates a node from its Node object. Returns whether anything has changed that filters read."""
+        images = node.images
+        has_changed = node.update(described)
+        self._toggle_images(node, images.items() ^ node.images.items())
+        if has_changed:
+            self._changes.record(node.number)
+        return has_changed
+
+    def remove(self, node: NodeView) -> None:
+        """Removes a node, and frees its number."""
+        del self.by_name[node.name]
+        self.by_number[node.number] = None
+        self.all ^= node.bit
+        self._toggle_images(node, node.images.items())
+        self._changes.record(node.number)
+
+    def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
+        for name, size in images:
+            toggle(self.images.setdefault(name, {}), size, node.bit)
+            if not self.images[name]:
+                del self.images[name]
+
+    def __getitem__(self, number: int) -> NodeView:
+        node = self.by_number[number]
+        assert node is not None
+        return node
+
+    def divide(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
+        """Returns the nodes by class. The caller must not change the result.
+
+        `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it
+        depends on. It is called once for each node, and later only for nodes that have changed.
+        Raises: Paused.
+        """
+        division = self._divisions.get(key)
+        position = self._changes.position
+        if division is not None:
+            self._divisions.move_to_end(key)
+            if division.position == position and not division.due:
+                return division.classes
+        changed = None if division is None else self._changes.since(division.position)
+        if division is None or changed is None:
+            division = self._divisions[key] = _Division({}, [], position, [])
+            if len(self._divisions) > DIVISIONS_KEPT:
+                self._divisions.popitem(last=False)
+        division.position = position
+        classes = division.classes
+        values = division.values
+        values += [_ABSENT] * (len(self.by_number) - len(values))
+        division.due += reversed(range(len(values))) if changed is None else changed
+        while division.due:
+            number = division.due.pop()
+            if values[number] is not _ABSENT:
+                toggle(classes, values[number], 1 << number)
+                values[number] = _ABSENT
+            if (node := self.by_number[number]) is not None:
+                value = values[number] = class_of(node)
+                classes[value] = classes.get(value, 0) | node.bit
+                self.effort.spend(5)
+        return classes
+
+    def domains(self, label: str) -> dict[str | None, NodeSet]:
+        """Returns the nodes by their value of a label. None stands for nodes without it."""
+        return self.divide(("label", label), lambda node: node.labels.get(label))
+
+    def having(self, label: str) -> NodeSet:
+        """Returns the nodes that have a label."""
+        return self.all ^ self.domains(label).get(None, 0)

@@ -1,0 +1,204 @@
+"""The shape of a pod: all that the scheduler reads of it, as one value that can be compared and hashed."""
+
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+
+from orchestra.base.records import dataclass
+from orchestra.control.scheduling.model.placement_rules import NO_RULES, Rules, rules_of
+from orchestra.control.scheduling.model.shape_keys import excerpt_of
+from orchestra.objects.pods.images import images_of
+from orchestra.objects.pods.isolation import needs, why_own_network
+from orchestra.objects.pods.labels import labels_of
+from orchestra.objects.pods.network import lasting_containers, lasting_ports
+from orchestra.objects.pods.resources import amount_of, pod_amounts
+from orchestra.pb import core
+
+SCHEDULER_NAME = "default-scheduler"
+# Requests that scores assume for a pod without requests, so that such pods spread too.
+# Source: Kubernetes' DefaultMilliCPURequest and DefaultMemoryRequest.
+DEFAULT_CPU_MILLIS = 100
+DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
+# The address of a hostPort without hostIP. It conflicts with every address.
+ANY_ADDRESS = "0.0.0.0"
+# The shape of a pod with a larger excerpt is not remembered.
+_EXCERPT_BYTES_MAX = 8192
+# The pods of thousands of templates may come in any order, as after the loss of many nodes.
+_SHAPES_KEPT = 8192
+# The namespace of a shape that is in the scope of no rule.
+NOWHERE = " "
+
+_decoded = lru_cache(256)(core.NodeAffinity.FromString)
+
+
+class Taint(NamedTuple):
+    """One taint of a node."""
+
+    key: str
+    value: str
+    effect: str
+
+
+class Toleration(NamedTuple):
+    """One toleration of a pod. An empty key tolerates every key, an empty effect every effect."""
+
+    key: str
+    exists: bool
+    value: str
+    effect: str
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Whether this toleration matches the taint. Source: Kubernetes' Toleration.ToleratesTaint."""
+        if self.effect and self.effect != taint.effect:
+            return False
+        if self.key and self.key != taint.key:
+            return False
+        return self.exists or self.value == taint.value
+
+
+@dataclass(frozen=True, slots=True)
+class PodShape:
+    """Everything about a pod that scheduling depends on. Pods of one template have equal shapes."""
+
+    # (resource, amount): cpu in millicores, everything else in units.
+    requests: tuple[tuple[str, int], ...] = ()
+    # The requests for scores, with a default for pods without requests.
+    scored_cpu_millis: int = DEFAULT_CPU_MILLIS
+    scored_memory_bytes: int = DEFAULT_MEMORY_BYTES
+    node_selector: tuple[tuple[str, str], ...] = ()
+    tolerations: tuple[Toleration, ...] = ()
+    # (protocol, address, port)
+    host_ports: tuple[tuple[str, str, int], ...] = ()
+    # The uid of the controller.
+    owner: str = ""
+    # What the pod needs of the node's runtime.
+    isolation: tuple[str, ...] = ()
+    # For what the pod needs a pod network, or "".
+    needs_pod_network: str = ""
+    # The name of a NetworkPolicy that selects the pod, or "". Only a pod to be placed needs it.
+    policy: str = ""
+    images: tuple[str, ...] = ()
+    # For each need of its claims, the nodes that meet it, and why the others do not.
+    volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
+    # The node affinity, encoded so that it can be compared.
+    affinity_bytes: bytes = b""
+    namespace: str = ""
+    labels: tuple[tuple[str, str], ...] = ()
+    rules: Rules = NO_RULES
+    # The pod is being deleted. It keeps its room, but no longer counts for a spread.
+    is_ending: bool = False
+    priority: int = 0
+
+    @property
+    def affinity(self) -> core.NodeAffinity | None:
+        """The node affinity, or None if it says nothing. The caller must not change it."""
+        return _decoded(self.affinity_bytes) if self.affinity_bytes else None
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Whether the pod tolerates the taint."""
+        return any(toleration.tolerates(taint) for toleration in self.tolerations)
+
+
+# Pods that request or limit resources tolerate memory pressure. Source: Kubernetes, "Taints and Tolerations".
+_MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "NoSchedule")
+
+
+def requests_of(pod: core.Pod) -> dict[str, int]:
+    """Returns the pod's requests. In a resize, a container counts with the larger of its old and new ones.
+
+    New ones that the node can never grant do not count. Source: Kubernetes' PodRequests.
+    """
+    status = pod.status
+    if not status.containerStatuses:
+        return pod_amounts(pod.spec)
+    refused = any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in status.conditions[:])
+    statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
+    spec = core.PodSpec()
+    spec.CopyFrom(pod.spec)
+    for container in lasting_containers(spec):
+        own = statuses.get(container.name)
+        if own is None or not (own.allocatedResources or own.HasField("resources")):
+            continue
+        requests = container.resources.requests
+        if refused:
+            requests.clear()
+        for held in (own.allocatedResources, own.resources.requests):
+            for name in held:
+                if amount_of(name, held[name].string) >= amount_of(name, requests[name].string or "0"):
+                    requests[name].string = held[name].string
+    return pod_amounts(spec)
+
+
+# The pods of a template share the memory of their tolerations.
+_toleration = lru_cache(256)(Toleration)
+
+
+def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
+    """The shape of a pod that `policy` selects."""
+    excerpt = excerpt_of(pod)
+    return _remembered(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
+
+
+@lru_cache(_SHAPES_KEPT)
+def _remembered(excerpt: bytes, policy: str) -> PodShape:
+    return _shared(read_shape(core.Pod.FromString(excerpt), policy))
+
+
+def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
+    """Returns what `shape_of` does, without its cache. It may read only what an excerpt keeps."""
+    requests = requests_of(pod)
+    spec = pod.spec
+    metadata = pod.metadata
+    owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
+    tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
+    if pod.status.qosClass not in ("", "BestEffort"):
+        tolerations.append(_MEMORY_PRESSURE)
+    ports = [port for port in lasting_ports(spec) if port.hostPort]
+    has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
+    return PodShape(
+        requests=tuple(sorted([each for each in requests.items() if each[1]])),
+        scored_cpu_millis=requests.get("cpu") or DEFAULT_CPU_MILLIS,
+        scored_memory_bytes=requests.get("memory") or DEFAULT_MEMORY_BYTES,
+        node_selector=tuple(sorted(spec.nodeSelector.items())) if spec.nodeSelector else (),
+        tolerations=tuple(tolerations),
+        host_ports=tuple(
+            [(port.protocol or "TCP", port.hostIP or ANY_ADDRESS, port.hostPort) for port in ports]
+        ),
+        owner=owners[0] if owners else "",
+        isolation=needs(pod),
+        needs_pod_network=why_own_network(pod),
+        policy=policy,
+        images=tuple(images_of(spec)),
+        affinity_bytes=spec.affinity.nodeAffinity.SerializeToString(deterministic=True)
+        if has_affinity
+        else b"",
+        namespace=metadata.namespace,
+        labels=labels_of(pod),
+        rules=rules_of(pod),
+        priority=spec.priority,
+        is_ending=metadata.HasField("deletionTimestamp"),
+    )
+
+
+def as_placed(shape: PodShape) -> PodShape:
+    """Returns the shape of a pod that has its node. Those of a DaemonSet's pods differ only before that."""
+    return _shared_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
+
+
+@lru_cache(_SHAPES_KEPT)
+def _shared(shape: PodShape) -> PodShape:
+    """Lets equal shapes share their memory. A large one would outlast its pod here."""
+    return shape
+
+
+_shared_placed = lru_cache(1024)(_shared.__wrapped__)
+
+
+def without_neighbours(shape: PodShape) -> PodShape:
+    """Returns the shape of a pod with the same needs, which no rule of affinity or spread concerns."""
+    return replace(shape, namespace=NOWHERE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
+
+
+def is_for_this_scheduler(spec: core.PodSpec) -> bool:
+    """Whether a pod is for this scheduler to place now: it names no other one, and has no gate."""
+    return spec.schedulerName in ("", SCHEDULER_NAME) and not spec.schedulingGates

@@ -1,0 +1,71 @@
+"""What the scheduler reads of a pod's changes and of its status, and what it writes there."""
+
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.scheduling.model.pod_shape import requests_of
+from orchestra.objects.pods.labels import labels_of
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.pb import core
+
+# A failed pod counts against its node until it would be this old.
+FAILURE_COUNTS_NS: Final = 300 * NS_PER_SECOND
+
+
+def has_new_needs(old: core.Pod, new: core.Pod) -> bool:
+    """Whether a change may let a pod fit other nodes."""
+    return old.spec != new.spec or labels_of(old) != labels_of(new)
+
+
+def matters(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bool:
+    """Whether a change concerns the scheduler. Most changes of a running pod do not."""
+    return (
+        not old.spec.nodeName
+        or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
+        # The status says how far a resize has come.
+        or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
+        or (not is_only_status and (_has_new_standing(old, new) or has_new_needs(old, new)))
+    )
+
+
+def _has_new_standing(old: core.Pod, new: core.Pod) -> bool:
+    before = old.metadata
+    after = new.metadata
+    return (
+        before.uid != after.uid
+        or before.ownerReferences != after.ownerReferences
+        or before.HasField("deletionTimestamp") != after.HasField("deletionTimestamp")
+    )
+
+
+def failure_counts_ns(pod: core.Pod, wall_ns: int) -> int:
+    """Returns for how much longer the end of a pod keeps its owner's pods off its node; 0 if it does not."""
+    if not pod.spec.nodeName or pod.status.phase != "Failed":
+        return 0
+    return max(0, FAILURE_COUNTS_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
+
+
+def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod) -> bool:
+    """Sets the condition PodScheduled to False, and the nominated node. Returns whether that is a change."""
+    condition = next((c for c in pod.status.conditions if c.type == "PodScheduled"), None)
+    if condition is None:
+        condition = pod.status.conditions.add(type="PodScheduled")
+    reported = (
+        condition.status,
+        condition.message,
+        pod.status.nominatedNodeName,
+        condition.observedGeneration,
+    )
+    if pod.spec.nodeName or reported == ("False", message, nominated, pod.metadata.generation):
+        return False
+    pod.status.ClearField("nominatedNodeName")
+    if nominated:
+        pod.status.nominatedNodeName = nominated
+    if condition.status != "False":
+        condition.lastTransitionTime.CopyFrom(time_from_ns(wall_ns))
+    condition.status = "False"
+    condition.reason = "Unschedulable"
+    condition.message = message
+    condition.observedGeneration = pod.metadata.generation
+    return True

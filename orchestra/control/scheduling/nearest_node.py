@@ -1,0 +1,77 @@
+"""Records an event that names the node which is nearest to fitting a pod, so that kubectl's users see it."""
+
+import asyncio
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from orchestra.control.scheduling.advice.reasons import Examiner, Reason, distance, nearest_text
+from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
+from orchestra.pb import core
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informer
+
+# A pod that gets a node within this time, as many do during a rollout, gets no event.
+DELAY_SECONDS: Final = 2.0
+# At most so many pods wait for their event, and so many get it after each delay.
+BACKLOG_MAX: Final = 1000
+BATCH: Final = 50
+# It pauses after each slice of nodes, and so takes about a tenth of the leader's time while it works.
+_SLICE: Final = 50
+_PAUSE_SECONDS: Final = 0.02
+
+
+class NearestNodes:
+    """An actor beside the scheduler. A pod gets one event each time that the scheduler's message changes."""
+
+    def __init__(self, pods: Informer, recorder: Recorder, cycle: Callable[[], Cycle]) -> None:
+        self._pods = pods
+        self._recorder = recorder
+        self._cycle = cycle
+        # The shapes of the pods that wait for an event, by namespace, name and uid.
+        self._waiting: dict[tuple[str, str, str], PodShape] = {}
+        self._wake = asyncio.Event()
+
+    def refused(self, pod: core.Pod, shape: PodShape, message: str) -> None:
+        """Takes a pod that no node fits, before the scheduler writes its message into the pod."""
+        if message != unplaced_message(pod) and len(self._waiting) < BACKLOG_MAX:
+            self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Records events until it is cancelled."""
+        while True:
+            await self._wake.wait()
+            batch = list(islice(self._waiting, BATCH))
+            await asyncio.sleep(DELAY_SECONDS)
+            texts: dict[PodShape, str] = {}
+            for namespace, name, uid in batch:
+                shape = self._waiting.pop((namespace, name, uid))
+                pod = self._pods.get(namespace, name)
+                if pod is None or pod.metadata.uid != uid or not unplaced_message(pod):
+                    continue
+                if shape not in texts:
+                    texts[shape] = await self._text(shape)
+                if texts[shape]:
+                    command = f"orchestra why pod/{name} -n {namespace}"
+                    self._recorder.record(pod, "Normal", NEAREST_NODE, f"{texts[shape]}. See: {command}")
+            if not self._waiting:
+                self._wake.clear()
+
+    async def _text(self, shape: PodShape) -> str:
+        """Returns the reasons of the nearest node, or "" if there is no node or one fits by now."""
+        cycle = self._cycle()
+        # The event's readers may have no right to see nodes or other pods.
+        examiner = Examiner(cycle, shape, None, {})
+        best: tuple[float, str, list[Reason]] | None = None
+        for number, node in enumerate(examiner.candidates()):
+            if number % _SLICE == _SLICE - 1:
+                await asyncio.sleep(_PAUSE_SECONDS)
+            if cycle.view.nodes.get(node.name) is node:
+                reasons = examiner.reasons(node)
+                if best is None or (distance(reasons), node.name) < best[:2]:
+                    best = distance(reasons), node.name, reasons
+        await asyncio.sleep(_PAUSE_SECONDS)
+        return nearest_text(*best[1:]) if best and best[2] else ""

@@ -1,0 +1,201 @@
+"""Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
+
+from collections.abc import Sequence
+from dataclasses import field
+from typing import Final
+
+from orchestra.base.records import dataclass
+from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.control.scheduling.model.nodes import NodeView
+from orchestra.objects import volumes
+from orchestra.objects.volumes import matching
+from orchestra.pb import core, storage
+from orchestra.store.space import UNLIMITED, Demand, Space
+from orchestra.store.volume_caches import VolumeCaches
+
+NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
+NO_SPACE: Final = "node(s) did not have enough free storage"
+
+
+@dataclass(slots=True)
+class VolumeNeeds:
+    """The limits that a pod's claims put on its scheduling."""
+
+    # Why the pod can run on no node at all, or "".
+    obstacle: str = ""
+    # For each need of the claims, the nodes that meet it and the reason why the others do not.
+    nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
+    # The claims that the binder completes once they have a node. The pod waits for them.
+    unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
+    # What the claims want of each disk that has too little room.
+    refused: list[Demand] = field(default_factory=list)
+    # For which program of others an unbound claim waits once it has a node, or "".
+    awaited: str = ""
+
+    @property
+    def selected(self) -> str:
+        """The node that a scheduler has chosen for an unbound claim, or ""."""
+        return max(
+            (each.metadata.annotations.get(volumes.SELECTED_NODE, "") for each in self.unbound), default=""
+        )
+
+
+class PodClaims:
+    """Derives the VolumeNeeds of pods from the caches and the scheduler's view, and changes neither.
+
+    Without `space` it makes one of what the caches hold now. That knows the nodes' sizes, but neither their
+    free space nor CSI's objects until it is told of them.
+    """
+
+    def __init__(self, caches: VolumeCaches, view: ClusterView, space: Space | None = None) -> None:
+        self.space = space or Space([*caches.classes.list(), *caches.volumes.list(), *caches.claims.list()])
+        self._caches = caches
+        self._view = view
+
+    def needs(self, pod: core.Pod) -> VolumeNeeds:
+        """Returns the needs of a pod that the view has not placed on any node."""
+        needs = VolumeNeeds()
+        for name in volumes.claim_names(pod):
+            claim = self._caches.claims.get(pod.metadata.namespace, name)
+            why = "not found" if claim is None else self._add(needs, pod, claim)
+            if why:
+                return VolumeNeeds(f'persistentvolumeclaim "{name}" {why}')
+        if unreserved := [claim for claim in needs.unbound if not self._reserved(claim)]:
+            self._add_unreserved(needs, unreserved)
+        return needs
+
+    def _reserved(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
+        offered = self._caches.volumes_for(matching.claim_key(claim))
+        own = [volume for volume in offered if volume.spec.claimRef.uid == claim.metadata.uid]
+        return own or matching.suitable(claim, offered)
+
+    def _add(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
+        """Adds the needs of one claim. Returns what is wrong with the claim, or ""."""
+        if claim.metadata.HasField("deletionTimestamp"):
+            return "is being deleted"
+        if volumes.is_foreign(claim, pod):
+            return "was not created for this pod"
+        volume = self._caches.volume_of(claim)
+        if volume is None:
+            if claim.spec.volumeName:
+                return f'is not bound to its volume "{claim.spec.volumeName}"'
+            volume = next(iter(self._reserved(claim)), None)
+            if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
+                return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
+            needs.unbound.append(claim)
+        if volume is not None:
+            if held := volumes.why_held(volume):
+                return f"waits: {held}"
+            needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
+        return self._add_sharing(needs, claim, is_bound=volume is not None)
+
+    def _nodes_of(self, volume: storage.PersistentVolume, claim: str) -> tuple[frozenset[str], str]:
+        if node := volumes.node_of(volume):
+            return frozenset([node]), f'node(s) didn\'t have the data of claim "{claim}" (it is on {node})'
+        nodes = (n.name for n in self._view.nodes.values() if matching.is_reachable(volume, n))
+        return frozenset(nodes), "node(s) didn't match PersistentVolume's node affinity"
+
+    def _add_sharing(
+        self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim, *, is_bound: bool
+    ) -> str:
+        """Keeps the pod on the node of the claim's other pods, where the access modes demand it.
+
+        Pods must also share a node while their claim has no volume yet. Returns why the pod cannot use the
+        claim at all, or "".
+        """
+        modes = list(claim.spec.accessModes)
+        if is_bound and ("ReadWriteMany" in modes or "ReadOnlyMany" in modes):
+            return ""
+        for other in self._caches.pods_with(matching.claim_key(claim)):
+            if node := self._view.node_of(other.metadata.uid):
+                if "ReadWriteOncePod" in modes:
+                    return f"is ReadWriteOncePod, and the pod {other.metadata.name} uses it"
+                reason = f'node(s) couldn\'t share claim "{claim.metadata.name}" with its pods on {node}'
+                needs.nodes.append((frozenset([node]), reason))
+                break
+        return ""
+
+    def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
+        wishes = [self._wish(needs, claim) for claim in claims]
+        served = set()
+        roomy = set()
+        for node in self._view.nodes.values():
+            if (to_make := _to_make(wishes, node)) is not None:
+                served.add(node.name)
+                if self._has_room(needs, to_make, node):
+                    roomy.add(node.name)
+        needs.nodes.append((frozenset(served), NO_VOLUME))
+        if len(roomy) < len(served):
+            needs.nodes.append((frozenset(roomy), NO_SPACE))
+
+    def _wish(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_Wish":
+        name = claim.metadata.name
+        made_by = self._caches.class_of(claim)
+        offered = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
+        if made_by is None or (why := matching.why_not_provisioned(claim, made_by)):
+            if made_by is not None and not offered:
+                needs.obstacle = f'no persistentvolume suits the claim "{name}", and {why}'
+            return _Wish(offered)
+        if volumes.is_external(made_by) and not offered:
+            needs.awaited = f'persistentvolumeclaim "{name}" {matching.awaited_provisioner(made_by)}'
+        return _Wish(
+            offered,
+            made_by,
+            volumes.storage_bytes(claim.spec.resources.requests),
+            volumes.checked_folder(made_by),
+            volumes.space_rule(made_by) == volumes.SPACE_RESERVED,
+            self.space.given_node(claim),
+            volumes.class_of(claim) if volumes.is_external(made_by) else "",
+        )
+
+    def _has_room(self, needs: VolumeNeeds, wishes: Sequence["_Wish"], node: NodeView) -> bool:
+        """Whether a node has room for new volumes together. Notes in `needs` what its disks lack."""
+        wanted: dict[str, tuple[bool, int]] = {}
+        for wish in wishes:
+            # The room of a claim that has its node is counted already, and a provisioner may be using it.
+            if wish.given_to == node.name:
+                continue
+            if wish.folder is not None:
+                reserves, size = wanted.get(wish.folder, (False, 0))
+                wanted[wish.folder] = reserves or wish.reserves, size + wish.size
+            elif not self.space.driver_has_room(wish.external_class, wish.size, node.labels):
+                return False
+        for folder, (reserves, size) in wanted.items():
+            allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
+            demand = Demand(node.name, folder, reserves, allocatable, size)
+            if self.space.room(demand) < size:
+                needs.refused.append(demand)
+                return False
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class _Wish:
+    """What a claim without a volume can get: one of the free volumes, or a new one."""
+
+    offered: Sequence[storage.PersistentVolume]
+    # The class that can make a volume for the claim. The other fields describe that volume.
+    made_by: storage.StorageClass | None = None
+    size: int = 0
+    # The folder whose disk needs room, or None.
+    folder: str | None = None
+    reserves: bool = False
+    # The node against which the claim counts already, or "".
+    given_to: str = ""
+    # The name of the class if it has another provisioner, or "".
+    external_class: str = ""
+
+
+def _to_make(wishes: Sequence[_Wish], node: NodeView) -> list[_Wish] | None:
+    """Returns the wishes that need new volumes on a node, or None if one of them can get no volume there."""
+    taken: set[str] = set()
+    to_make = []
+    for wish in wishes:
+        near = (each.metadata.name for each in wish.offered if matching.is_reachable(each, node))
+        if wish.offered and (name := next((name for name in near if name not in taken), "")):
+            taken.add(name)
+        elif wish.made_by is not None and matching.is_in_topology(wish.made_by, node.labels):
+            to_make.append(wish)
+        else:
+            return None
+    return to_make

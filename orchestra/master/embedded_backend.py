@@ -1,0 +1,243 @@
+"""The embedded store: this master is a member of the masters' Raft group."""
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.aio.rpc.services import path_of
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import first_of
+from orchestra.api.grpc.backups import BackupItems
+from orchestra.api.grpc.members import Members
+from orchestra.base.clock import SystemClock
+from orchestra.base.log import get_logger
+from orchestra.master.membership.bootstrap import bootstrap_of, has_run, make_data_dir
+from orchestra.master.membership.health import MemberHealth
+from orchestra.master.membership.hello import HelloResponder
+from orchestra.master.membership.own_member import OwnMember
+from orchestra.master.security import open_gate
+from orchestra.master.settings import MasterSettings
+from orchestra.pb import raft_v1_pb2
+from orchestra.security.access.calls import always
+from orchestra.security.access.gate import Gate
+from orchestra.security.access.guard import PortGuard
+from orchestra.security.auth.machines import CONNECT_PEER
+from orchestra.store.events import Recorder
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.kv.election import LeaderElection
+from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.hello import AskHello, ask_hello
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.membership import MembershipRefused
+
+if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
+    from orchestra.api.etcd.server import EtcdServer
+    from orchestra.master.backups.scheduled import ScheduledBackups
+    from orchestra.store.replication.peers import PeerLinks
+
+log = get_logger("master")
+
+TRANSFER_SECONDS = 1.0
+STOP_GRACE_SECONDS = 0.5
+_PEER_RULES = {
+    path_of(method): always(CONNECT_PEER)
+    for method in raft_v1_pb2.DESCRIPTOR.services_by_name["Peers"].methods
+}
+
+
+class EmbeddedBackend:
+    """A StoreBackend: the member, its links to the others, and etcd's API."""
+
+    def __init__(
+        self,
+        settings: MasterSettings,
+        member: Member,
+        links: "PeerLinks | None",
+        ask_hello: AskHello = ask_hello,
+        gate: Gate | None = None,
+    ) -> None:
+        """Wraps an open member. `gate` is None for one that serves no port, as in a simulation."""
+        self._gate = gate
+        self._began_open = gate is not None and not gate.keys.is_secure
+        self._settings = settings
+        self._member = member
+        self.contact = member.contact
+        self._own = OwnMember(settings, member, ask_hello)
+        self._links = links
+        self._etcd: EtcdServer | None = None
+        self._health = MemberHealth(member, ask_hello)
+        self.members: Members | None = Members(
+            member, member.election, self._health.conditions, links.connected if links else None
+        )
+        self._backups = self._scheduled_backups()
+
+    def _scheduled_backups(self) -> "ScheduledBackups | None":
+        settings = self._settings
+        if settings.backups is None:
+            return None
+        from orchestra.master.backups.scheduled import ScheduledBackups
+
+        return ScheduledBackups(
+            settings.backups, self._member, self.gate.keys, settings.data_dir, SystemClock()
+        )
+
+    @property
+    def store(self) -> Store:
+        """The store that this member replicates."""
+        return self._member.store
+
+    @property
+    def gate(self) -> Gate:
+        """The Gate that admits the calls to this master."""
+        assert self._gate is not None
+        return self._gate
+
+    @property
+    def election(self) -> LeaderElection:
+        """The election of the leading master, which follows Raft's leader."""
+        return self._member.election
+
+    @property
+    def disk_bytes_written(self) -> int:
+        """How many bytes this member has written to its disk."""
+        return self._member.disk_bytes_written
+
+    def cluster_id(self) -> str:
+        """Returns the id of the Raft group."""
+        return self._member.cluster_id
+
+    def addresses(self) -> tuple[str, ...]:
+        """Returns the API addresses of all members that have one."""
+        return tuple(info.api_address for info in self._member.membership() if info.api_address)
+
+    async def live_addresses(self) -> list[str]:
+        """Returns the API addresses of the active members, or of all if it is unknown which are active."""
+        active = self._member.active()
+        return [
+            info.api_address
+            for info in self._member.membership()
+            if info.api_address and (active is None or info.id in active)
+        ]
+
+    def names(self) -> tuple[str, ...]:
+        """Returns the names of all members that have one."""
+        return tuple(info.name for info in self._member.membership() if info.name)
+
+    def image_holders(self) -> int:
+        """Returns the number of members, also of those that are down."""
+        return len(self.names())
+
+    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
+        """Serves etcd's API if that is enabled, and publishes this master's addresses."""
+        settings = self._settings
+        etcd_address = ""
+        # Set before this member can win an election: the leader's key has its address.
+        self._member.api_address = api_address
+        if settings.etcd_listen:
+            etcd_api = await import_in_thread("orchestra.api.etcd.server")
+            self._etcd = etcd_api.EtcdServer(
+                self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
+            )
+            etcd_address = settings.etcd_address(await self._etcd.start(settings.etcd_listen))
+        # `forget`: these tasks end by themselves, and are not restarted.
+        supervisor.start("addresses", lambda: self._own.publish(api_address, etcd_address))
+        supervisor.forget("addresses")
+        if settings.join and not settings.learner:
+            supervisor.start("promotion", self._own.promote)
+            supervisor.forget("promotion")
+        if self._began_open:
+            supervisor.start("old-files", self._replace_plain_files)
+            supervisor.forget("old-files")
+
+    async def _replace_plain_files(self) -> None:
+        keys = self.gate.keys
+        await keys.until(lambda: keys.is_secure)
+        await self._member.snapshots.replace_files(self.gate.records.touch)
+        log.info("replaced the files that held Secrets in plain text")
+
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
+        """Watches the health of the other masters, and takes the scheduled backups."""
+        supervisor.start("masters", lambda: self._health.run(recorder))
+        if self._backups is not None:
+            supervisor.start("backups", partial(self._backups.run, recorder, items))
+
+    def add_metrics(self, metrics: "Metrics") -> None:
+        """Adds the metrics of Raft and its disk, and those of scheduled backups if there are any."""
+        term = self._member.core.term
+        metrics.gauge("orchestra_raft_term", "Raft's term, which each election raises by one.", term)
+        pace = self._member.disk_pace
+        metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", pace.writes)
+        metrics.counter("orchestra_store_sync_seconds_total", "The time that they took.", pace.seconds)
+        metrics.counter(
+            "orchestra_store_slow_syncs_total", "Those that took a second or more.", pace.slow_writes
+        )
+        if self._backups is not None:
+            self._backups.add_metrics(metrics)
+
+    async def failed(self) -> None:
+        """Waits until the member fails or is removed from the cluster, and raises the reason."""
+        await first_of(self._member.failed(), self._own.watch_removal())
+
+    def set_cold(self, cold: bool) -> None:
+        """Has this member stand after the others, while it is cold."""
+        self._member.set_cold(cold)
+
+    async def transfer_leadership(self) -> None:
+        """Hands leadership to another voter before a stop, if this master leads. A failure is logged."""
+        member = self._member
+        voters = [info for info in member.membership() if info.is_voter]
+        if member.leader != int(member.member_id, 16) or len(voters) < 2:
+            return
+        try:
+            async with asyncio.timeout(TRANSFER_SECONDS):
+                await member.move_leader()
+        except (MembershipRefused, StoreUnavailable, TimeoutError) as error:
+            log.info("could not transfer leadership", why=error)
+
+    async def close(self) -> None:
+        """Stops serving etcd's API, and closes the member and its links to the other masters."""
+        if self._etcd is not None:
+            await self._etcd.stop(STOP_GRACE_SECONDS)
+        await self._member.close()
+        if self._links is not None:
+            await self._links.close()
+
+
+async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
+    """Opens the store. At its first start a master asks the others whether it may bootstrap or join.
+
+    Raises: OrchestraError when the data directory, the other masters or the settings do not allow it.
+    """
+    is_new = not await asyncio.to_thread(has_run, settings.data_dir)
+    responder = HelloResponder(is_new=is_new)
+    gate = await open_gate(settings, is_new=is_new)
+    keys = gate.keys
+    links = None
+    if settings.peer_listen:
+        from orchestra.store.replication.peers import PeerLinks
+
+        links = PeerLinks(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
+        keys.subscribe(links.tls_changed)
+    try:
+        if links is not None:
+            await links.listen(settings.peer_listen)
+        bootstrap = await bootstrap_of(settings, keys)
+        if is_new:
+            # Before the store: a data directory without keys would start as an open cluster's.
+            await asyncio.to_thread(make_data_dir, settings.data_dir)
+            await keys.save()
+        member = await Member.open(settings.data_dir, settings.name, bootstrap=bootstrap, transport=links)
+    except BaseException:
+        if links is not None:
+            await links.close()
+        raise
+    responder.member = member
+    if links is not None:
+        member.pulse = links.pulse
+        # The stored addresses of a majority may be out of date: members find each other by the new list.
+        listed = settings.initial_cluster
+        hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}
+        links.identify(member.cluster_id, int(member.member_id, 16), [settings.peer_advertise], hints)
+    return EmbeddedBackend(settings, member, links, partial(ask_hello, tls=keys.dial_tls), gate)

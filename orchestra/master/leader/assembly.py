@@ -1,0 +1,93 @@
+"""Assembles the control plane of a master's process: the scheduler, the controllers and the agents' hub.
+
+This module imports about a quarter of a master's code. `splitting.load_runner` loads it in a thread, so the
+API answers meanwhile, and a process that only serves the API never loads it.
+"""
+
+from functools import partial
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import SystemClock
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.term import Term
+from orchestra.master.backend import StoreBackend
+from orchestra.master.control_plane import ControlPlane, LeaderRunner
+from orchestra.master.leader.api_endpoints import MasterEndpoints
+from orchestra.master.leader.maintenance import start_maintenance
+from orchestra.master.parts import MasterParts
+from orchestra.master.settings import MasterSettings
+from orchestra.security.access.signing import MasterAuthority
+from orchestra.store.events import Recorder
+
+
+def leader_runner(parts: MasterParts) -> LeaderRunner:
+    """Returns the runner that stands for election, and runs the control plane while this master leads."""
+    backend = parts.backend
+    server = parts.server
+    settings = parts.live.value
+
+    def lead(tasks: Supervisor, recorder: Recorder) -> None:
+        backend.lead(tasks, recorder, server.backups)
+        tasks.start("encryption", parts.secrets.reseal)
+
+    def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
+        start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
+        masters = _insight_masters(backend, settings)
+
+        async def run_insight() -> None:
+            sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_waker.edge)
+            term = Term(parts.objects, sources, server.insight.history, masters, server.usage)
+            await server.insight.lead(term, settings.history_seconds)
+
+        tasks.start("insight", run_insight)
+
+    return LeaderRunner(
+        backend.election,
+        parts.objects,
+        server,
+        settings.name,
+        SystemClock(),
+        _controller_settings(settings),
+        masters=backend.addresses,
+        api_endpoints=MasterEndpoints(
+            backend,
+            parts.network,
+            lambda: settings.api_address(parts.port) or f":{parts.port}",
+            is_advertised=bool(settings.advertise),
+        ),
+        authority=MasterAuthority(backend.gate.records),
+        leader_tasks=lead,
+        cluster=backend.cluster_id,
+        ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
+        maintenance=maintain,
+        standby=partial(server.insight.follow, backend.election.changed),
+        members=backend.members,
+        set_cold=backend.set_cold,
+    )
+
+
+def _controller_settings(settings: MasterSettings) -> ControllerSettings:
+    return ControllerSettings(
+        node_eviction_grace_ms=settings.node_eviction_grace_ms,
+        node_lease_ms=settings.node_lease_ms,
+        default_objects=True,
+        acme=settings.acme,
+    )
+
+
+def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters:
+    """Returns what the Insight service needs to know about the masters: their members and backups."""
+    members = backend.members
+
+    async def last_backup() -> int:
+        # Imported here, so that a master without backups does not load them.
+        from orchestra.master.backups.progress import last_taken
+
+        return await last_taken(backend.store, backend.cluster_id())
+
+    return Masters(
+        settings.name,
+        tuple if members is None else lambda: members.listed().members,
+        None if settings.backups is None else last_backup,
+    )

@@ -1,0 +1,133 @@
+"""A master's first start: alone, together with the other masters of a new cluster, or joining an existing
+one.
+"""
+
+import asyncio
+from pathlib import Path
+
+from orchestra.aio import notify
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.rpc import causes
+from orchestra.base.errors import (
+    ApiError,
+    OrchestraError,
+    Unauthorized,
+)
+from orchestra.base.log import get_logger
+from orchestra.master.settings import MasterSettings
+from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.security.access.keys import MasterKeys
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.identity import load_identity
+from orchestra.store.replication import bootstrap
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.hello import ask_hello
+
+log = get_logger("master")
+
+
+HELLO_MS = (50, 1_000)
+HELLO_SECONDS = 1.0
+
+
+async def bootstrap_of(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
+    """How to make this master's data directory; None if it exists.
+
+    Raises: OrchestraError when the master must not start with an empty disk, or could not join.
+    """
+    if await asyncio.to_thread(has_run, settings.data_dir):
+        return None
+    if settings.join:
+        from orchestra.master.membership.join import join_cluster
+
+        return await join_cluster(settings, keys)
+    if settings.initial_cluster:
+        members = {name: (address,) for name, address in settings.initial_cluster.items()}
+        made = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
+        if len(members) > 1:
+            await _check_new(settings, made, keys)
+        return made
+    return bootstrap.single_member(
+        settings.name, (settings.peer_advertise,) if settings.peer_advertise else ()
+    )
+
+
+def has_run(data_dir: Path) -> bool:
+    """Whether a data directory has a member's identity. Blocks. Raises: OrchestraError."""
+    disk = SystemDisk()
+    try:
+        return data_dir.is_dir() and load_identity(disk, data_dir) is not None
+    except OSError as error:
+        raise _unusable(data_dir, error) from error
+
+
+def make_data_dir(data_dir: Path) -> None:
+    """Blocks. Raises: OrchestraError."""
+    try:
+        SystemDisk().make_directory(data_dir)
+    except OSError as error:
+        raise _unusable(data_dir, error) from error
+
+
+def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
+    return OrchestraError(f"{data_dir}: cannot be used as data directory ({error.strerror})")
+
+
+async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys) -> None:
+    """Waits until a majority, which includes this master, confirms that it has never run in this cluster.
+
+    A member that lost its disk has forgotten its votes, so with its old id it could let two masters lead.
+    Raises: OrchestraError when a master of the list knows this one, or belongs to another cluster.
+    """
+    others = {name: at for name, at in settings.initial_cluster.items() if name != settings.name}
+    needed = len(settings.initial_cluster) // 2 + 1
+    backoff = Backoff(*HELLO_MS)
+    logged = False
+    untrusted = set[str]()
+    while True:
+        answers = await ask_hello(list(others.values()), timeout_seconds=HELLO_SECONDS, tls=keys.dial_tls)
+        known = [answer for answer in answers.values() if not isinstance(answer, ApiError)]
+        for address, answer in answers.items():
+            if not isinstance(answer, ApiError):
+                _check_hello(settings, made, address, answer)
+            elif isinstance(answer, Unauthorized):
+                raise OrchestraError(
+                    f"the master at {address} does not let {settings.name} in. "
+                    f"If this one has lost its disk, run `orchestra member remove {settings.name}`, "
+                    "and start it with --join and the string of `orchestra token create --role master`"
+                )
+            elif causes.UNTRUSTED in answer.message and address not in untrusted:
+                untrusted.add(address)
+                log.warning(
+                    "a master has another secret: give all the same --token and names", address=address
+                )
+        if len(known) + 1 >= needed:
+            return
+        if not logged:
+            logged = True
+            silent = [name for name, at in others.items() if isinstance(answers[at], ApiError)]
+            log.info("waiting for other masters of the initial cluster", silent=",".join(silent))
+            notify.report_ready("waiting for the other masters")
+        await asyncio.sleep(backoff.next_ms() / 1000)
+
+
+def _check_hello(settings: MasterSettings, made: Bootstrap, address: str, answer: pb.HelloResponse) -> None:
+    if not answer.cluster:
+        return
+    name = settings.name
+    join = "start it with --join and the API address of another master in place of --initial-cluster"
+    members = pb.Membership.FromString(answer.configuration.context).members
+    own = next((member for member in members if member.name == name), None)
+    if own is not None and own.started and settings.peer_advertise in own.peer_addresses:
+        raise OrchestraError(
+            f"{settings.data_dir} is empty, but {name} has run in this cluster, and its votes were stored "
+            f"there. If the disk is lost, remove the member with: orchestra member remove {name}; then {join}"
+        )
+    if answer.cluster != made.cluster_id:
+        raise OrchestraError(
+            f"the master at {address} belongs to another cluster ({answer.cluster}) than --initial-cluster "
+            f"describes ({made.cluster_id}): give all masters the same list, or join a running cluster with "
+            "--join"
+        )
+    if own is None or own.id != made.member_id:
+        raise OrchestraError(f"{name} has been removed from the cluster: to add it again, {join}")

@@ -1,0 +1,128 @@
+"""Telling an agent that died alone from a machine that is lost."""
+
+import asyncio
+
+import pytest
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.health.crash_detection import Vouching
+from orchestra.control.controllers.framework.liveness import Liveness, NodeState
+from orchestra.pb import agent_v1_pb2 as agent
+
+
+@pytest.fixture
+def liveness() -> Liveness:
+    found = Liveness()
+    found.connected("n1", "first", 100)
+    return found
+
+
+def state(liveness: Liveness) -> NodeState:
+    found = liveness.state("n1")
+    assert found is not None
+    return found
+
+
+async def told(liveness: Liveness) -> NodeState:
+    """The node's state after it has changed."""
+    changed = asyncio.Event()
+    end = liveness.subscribe(lambda _: changed.set())
+    async with asyncio.timeout(10):
+        await changed.wait()
+    end()
+    return state(liveness)
+
+
+async def test_without_a_spawners_call_the_node_is_lost_since_its_stream_broke(liveness: Liveness) -> None:
+    Vouching(liveness).broke("n1", "first", 200)
+    assert state(liveness).connected
+    lost = await told(liveness)
+    assert (lost.connected, lost.since_ns, lost.restarting_until_ns) == (False, 200, None)
+
+
+@pytest.mark.parametrize("late", [False, True])
+async def test_when_the_spawner_calls_the_next_agent_is_awaited(liveness: Liveness, late: bool) -> None:
+    vouching = Vouching(liveness)
+    vouching.broke("n1", "first", 200)
+    if late:
+        await told(liveness)
+    vouching.vouched("n1", "first", 60, 200)
+    awaited = state(liveness)
+    assert not awaited.connected
+    assert awaited.restarting_until_ns == 200 + 60 * NS_PER_SECOND
+
+
+async def test_calls_about_other_agents_change_nothing(liveness: Liveness) -> None:
+    vouching = Vouching(liveness)
+    vouching.vouched("n1", "first", 60, 200)
+    assert state(liveness).connected, "its stream is open: it speaks for itself"
+    vouching.broke("n1", "first", 200)
+    vouching.vouched("n1", "before", 60, 200)
+    assert (await told(liveness)).restarting_until_ns is None
+
+
+async def test_an_agent_that_reconnects_at_once_is_never_disconnected(liveness: Liveness) -> None:
+    vouching = Vouching(liveness)
+    vouching.broke("n1", "first", 200)
+    vouching.settle("n1")
+    liveness.connected("n1", "first", 300)
+    vouching.broke("n2", "other", 300)
+    vouching.close()
+    await asyncio.sleep(0)
+    assert state(liveness).connected
+
+
+@pytest.mark.parametrize("again", [False, True])
+async def test_when_a_spawners_call_breaks_the_node_is_lost_unless_it_calls_again(
+    liveness: Liveness, again: bool
+) -> None:
+    vouching = Vouching(liveness)
+    liveness.disconnected("n1", 60, 200, "first")
+    vouching.vouched("n1", "first", 60, 200)
+    vouching.fell_silent("n1", "first", 300)
+    if again:
+        vouching.vouched("n1", "first", 60, 400)
+        assert not vouching._broken
+    else:
+        await told(liveness)
+    assert state(liveness).suspect_since_ns() == (200 + 60 * NS_PER_SECOND if again else 300)
+
+
+def _attended(vouching: Vouching) -> "asyncio.Task[None]":
+    """An open Attend call of n1's spawner."""
+    request = agent.VouchRequest(node="n1", instance="first")
+    return asyncio.create_task(vouching.attend(request, 60, lambda: 250))
+
+
+async def test_a_spawner_can_call_before_the_stream_has_ended(liveness: Liveness) -> None:
+    vouching = Vouching(liveness)
+    call = _attended(vouching)
+    await asyncio.sleep(0)
+    assert state(liveness).connected
+    vouching.broke("n1", "first", 300)
+    assert state(liveness).suspect_since_ns() == 300 + 60 * NS_PER_SECOND
+    vouching.said_goodbye("n1", "first", 300)
+    assert not vouching._broken
+    liveness.connected("n1", "second", 400)
+    await call
+
+
+async def test_the_end_of_an_older_call_does_not_affect_the_newer_one(liveness: Liveness) -> None:
+    vouching = Vouching(liveness)
+    liveness.disconnected("n1", 60, 200, "first")
+    older, newer = _attended(vouching), _attended(vouching)
+    await asyncio.sleep(0)
+    older.cancel()
+    await asyncio.wait((older,))
+    assert not vouching._broken
+    newer.cancel()
+    await asyncio.wait((newer,))
+    assert (await told(liveness)).suspect_since_ns() == 250
+
+
+async def test_a_long_eviction_grace_does_not_keep_a_dead_node_ready(
+    liveness: Liveness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("orchestra.control.agents.health.crash_detection.VOUCH_SECONDS_MAX", 0.01)
+    Vouching(liveness, grace_seconds=3600).broke("n1", "first", 200)
+    assert not (await told(liveness)).connected

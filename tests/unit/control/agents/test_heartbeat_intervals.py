@@ -1,0 +1,105 @@
+"""What a large cluster changes for its agents: their pace, their line to register, and their leases."""
+
+import asyncio
+
+import pytest
+
+from orchestra.base.errors import Unavailable
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.health.crash_detection import (
+    LULL_SECONDS,
+    RETURN_SECONDS,
+    RETURN_SECONDS_MAX,
+    Vouching,
+)
+from orchestra.control.agents.health.leases import Leases
+from orchestra.control.agents.heartbeat_intervals import SMALL, keepalive_of, pace_of
+from orchestra.control.agents.nodes.registration_queue import SEAT_SECONDS, SEATS, Line
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.pb import agent_v1_pb2 as agent
+
+
+@pytest.mark.parametrize(
+    ("nodes", "is_large", "heartbeat_ms", "silence_ms"),
+    [
+        (100, False, 5000, 3000),
+        (101, True, 5000, 3500),
+        (301, True, 10_000, 5000),
+        (5000, True, 20_000, 9000),
+    ],
+)
+def test_the_pace_follows_the_size(nodes: int, is_large: bool, heartbeat_ms: int, silence_ms: int) -> None:
+    pace = pace_of(nodes)
+    keepalive = keepalive_of(pace.message() or agent.Pace()) or SMALL.keepalive
+    assert (pace.is_large, pace.heartbeat_ms) == (is_large, heartbeat_ms)
+    assert keepalive.interval_ms + keepalive.timeout_ms == silence_ms
+    assert keepalive.sign_ms + keepalive.doubt_ms < silence_ms - 1000, "an agent has time to take another way"
+
+
+def test_a_cluster_at_a_threshold_does_not_change_its_pace_with_each_node() -> None:
+    large = pace_of(101)
+    assert [pace_of(nodes, large) for nodes in (100, 81, 80)] == [large, large, SMALL]
+
+
+async def test_agents_register_in_the_order_of_arrival_and_a_slow_one_holds_up_nobody() -> None:
+    line = Line()
+    entering = [asyncio.create_task(line.enter()) for _ in range(SEATS + 3)]
+    await asyncio.sleep(0.1)
+    assert (sum(each.done() for each in entering), line.length) == (SEATS, SEATS + 3)
+    entering[SEATS].cancel()
+    for _ in range(2):
+        entering[0].result().leave()
+    await asyncio.sleep(0.1)
+    assert [each.done() for each in entering[-2:]] == [True, False]
+    await asyncio.sleep(SEAT_SECONDS)
+    assert entering[-1].done()
+    await asyncio.sleep(SEAT_SECONDS)
+    assert line.length == 0
+
+
+class _Heard(list[int]):
+    """Stands for an agent's outbox."""
+
+    def __hash__(self) -> int:  # type: ignore[override]
+        return id(self)
+
+    def send(self, message: agent.MasterMessage) -> None:
+        self.append(message.heard.asked_ns)
+
+
+async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them() -> None:
+    confirmations: list[asyncio.Future[None]] = []
+
+    async def confirm() -> None:
+        confirmations.append(asyncio.get_running_loop().create_future())
+        await confirmations[-1]
+
+    async def extend(wanted_ms: int) -> int:
+        return wanted_ms
+
+    leases, early, late = Leases(confirm, lambda: SMALL, extend), [_Heard(), _Heard()], _Heard()
+    for each in early:
+        leases.renew(each, 1)
+    await asyncio.sleep(1)
+    leases.renew(late, 2)
+    confirmations[0].set_result(None)
+    await asyncio.sleep(1)
+    confirmations[1].set_exception(Unavailable("another master leads"))
+    await asyncio.sleep(1)
+    assert (early, late, len(confirmations)) == ([[1], [1]], [], 2)
+
+
+@pytest.mark.parametrize("arrivals", [0, 20, 100])
+async def test_the_agents_of_a_lost_master_are_awaited_while_others_arrive(arrivals: int) -> None:
+    loop, liveness = asyncio.get_running_loop(), Liveness()
+    liveness.slack_ns = 2 * NS_PER_SECOND
+    vouching, began, lost = Vouching(liveness), loop.time(), loop.create_future()
+    for name in ("gone", *map(str, range(arrivals))):
+        liveness.connected(name, "first", 0)
+        vouching.expect(name, "first", 0)
+    liveness.subscribe(lambda name: lost.set_result(loop.time()) if name == "gone" else None)
+    for number in range(arrivals):
+        loop.call_later(number + 1, vouching.returned, str(number))
+    expected = min(max(RETURN_SECONDS + 8, arrivals + LULL_SECONDS), RETURN_SECONDS_MAX)
+    assert await lost - began == pytest.approx(expected)
+    vouching.close()
