@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 
 from orchestra.pb import apiregistration, core, meta
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import Answer, RemoteError, Why
 
 NAME, ROOT = "v1.shop.example", "/apis/shop.example/v1"
 ALL_VERBS = ["delete", "deletecollection", "get", "list", "patch", "watch"]

@@ -6,7 +6,7 @@ import inspect
 import json
 
 from orchestra.objects.codec import from_manifest
-from orchestra.store.objects.remote import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import Answer, RemoteError, Why
 
 EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}
 

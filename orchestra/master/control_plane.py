@@ -26,13 +26,13 @@ from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import leave_when_unreached
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import EventRecorder, Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import NO_TERM, LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
-from orchestra.store.parts import NO_PART
 
 log = get_logger("control-plane")
 

@@ -27,15 +27,15 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
-from orchestra.store.replication.hello import AskHello, ask_hello
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MembershipRefused
+from orchestra.store.replication.network.hello import AskHello, ask_hello
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.api.etcd.server import EtcdServer
     from orchestra.master.backups.scheduled import ScheduledBackups
-    from orchestra.store.replication.peers import PeerLinks
+    from orchestra.store.replication.network.grpc_transport import PeerLinks
 
 log = get_logger("master")
 
@@ -216,7 +216,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     keys = gate.keys
     links = None
     if settings.peer_listen:
-        from orchestra.store.replication.peers import PeerLinks
+        from orchestra.store.replication.network.grpc_transport import PeerLinks
 
         links = PeerLinks(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
         keys.subscribe(links.tls_changed)

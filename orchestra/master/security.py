@@ -31,7 +31,7 @@ from orchestra.security.access.write_review import caller_plugins, calling_autho
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission import for_the_api
-from orchestra.store.replication.datadir import WAL
+from orchestra.store.replication.storage.datadir import WAL
 
 log = get_logger("master")
 

@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import UntypedObject, name_of
-from orchestra.store.parts import ALL_PARTS, METADATA, SPEC, changed_parts
+from orchestra.store.change_detection import ALL_PARTS, METADATA, SPEC, changed_parts
 
 log = get_logger("store.informer")
 

@@ -15,7 +15,7 @@ from tests.integration.access.secure_master import secure_master
 from tests.integration.shell import Shell
 from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.store import samples
-from tests.unit.store.objects.test_evicting import add_pods
+from tests.unit.store.objects.verbs.test_evicting import add_pods
 from tests.waiting import until
 
 

@@ -14,8 +14,8 @@ import pytest
 
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import Damaged
-from orchestra.store.replication.backup import check_backup, restore_backup
-from orchestra.store.replication.bootstrap import single_member
+from orchestra.store.replication.backups.backup import check_backup, restore_backup
+from orchestra.store.replication.storage.bootstrap import single_member
 from tests.integration.real_etcd import COMMAND_SECONDS, Pair, serving_pair
 from tests.waiting import until_blocking
 

@@ -17,10 +17,10 @@ from orchestra.base.errors import PreconditionFailed, Unavailable
 from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Heartbeat
-from orchestra.store.replication.hello import ask_hello
-from orchestra.store.replication.messages import PeerMessage, Propose
-from orchestra.store.replication.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
-from orchestra.store.replication.peers import PeerLinks
+from orchestra.store.replication.network.grpc_transport import PeerLinks
+from orchestra.store.replication.network.hello import ask_hello
+from orchestra.store.replication.network.messages import PeerMessage, Propose
+from orchestra.store.replication.network.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
 from tests.waiting import DEADLINE_SECONDS, until
 
 LOCAL = "127.0.0.1:0"
@@ -129,7 +129,7 @@ async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytes
     one = await End(1).open()
     body = (
         "import asyncio, sys\n"
-        "from orchestra.store.replication.peers import PeerLinks\n"
+        "from orchestra.store.replication.network.grpc_transport import PeerLinks\n"
         "async def main():\n"
         "    links = PeerLinks()\n"
         "    port = await links.listen('127.0.0.1:0')\n"

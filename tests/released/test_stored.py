@@ -10,11 +10,11 @@ from orchestra.security.access.sealed_store import SealedStore
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
-from orchestra.store.persistence.annex import store_bytes
+from orchestra.store.persistence.backup_archive import store_bytes
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.snapshots import read_chunks
-from orchestra.store.replication.datadir import read_machine
-from orchestra.store.replication.salvage import save_offline
+from orchestra.store.replication.backups.offline import save_offline
+from orchestra.store.replication.storage.datadir import read_machine
 from tests.integration.api_master import serving
 from tests.released.stored import KEYS, kinds, lost, objects, printed, released_objects
 

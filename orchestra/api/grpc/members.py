@@ -16,7 +16,7 @@ from orchestra.base.errors import (
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader, LeaderElection
-from orchestra.store.replication.conditions import Condition
+from orchestra.store.replication.health import Condition
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
     InvalidMember,

@@ -17,7 +17,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Describe
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.writing import namespaced_name
+from orchestra.store.objects.verbs.writer import namespaced_name
 
 _NAME_CHARS_MAX: Final = 400
 _WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyRequest)

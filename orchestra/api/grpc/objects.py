@@ -30,7 +30,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
 from orchestra.store.objects.encoding import public
-from orchestra.store.objects.patching import parse_patch
+from orchestra.store.objects.verbs.patching import parse_patch
 
 # A page for Orchestra's own client, which accepts larger responses than other gRPC libraries do. Programs
 # that give it a limit and read only one page rely on this size.

@@ -16,7 +16,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks import advice, reviews
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
-from orchestra.store.objects.remote import RemoteError, Why, failure_of, webhook_server
+from orchestra.store.objects.extension_client import RemoteError, Why, failure_of, webhook_server
 
 PROBE_SECONDS: Final = 5
 # A failed call of a write counts for this long, unless a later one has worked.

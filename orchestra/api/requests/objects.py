@@ -17,8 +17,8 @@ from orchestra.security.auth.model import Attributes
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore, ObjectWatch
-from orchestra.store.objects.continuing import revision_in
-from orchestra.store.objects.listing import EncodedPage
+from orchestra.store.objects.lists.continue_tokens import revision_in
+from orchestra.store.objects.lists.lister import EncodedPage
 
 LIST_ITEMS_DEFAULT: Final = 500
 LIST_ITEMS_MAX: Final = 5000

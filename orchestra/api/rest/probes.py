@@ -20,7 +20,7 @@ from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.namespaces import PERMANENT
+from orchestra.store.objects.admission.plugins.namespaces import PERMANENT
 
 PROBES: Final = ("healthz", "livez", "readyz")
 

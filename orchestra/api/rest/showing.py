@@ -23,7 +23,7 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
-from orchestra.store.objects.listing import longest
+from orchestra.store.objects.lists.lister import longest
 
 _INCLUDED: Final = ("Metadata", "Object", "None")
 # A list or a watch shows a longer object in a thread.

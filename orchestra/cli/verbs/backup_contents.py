@@ -9,7 +9,7 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.images.registry.backups import restore_pieces
 from orchestra.master.backups.contents import Contents, contents_of
-from orchestra.store.persistence.annex import Annex, AnnexWriter
+from orchestra.store.persistence.backup_archive import Annex, AnnexWriter
 from orchestra.store.persistence.disk import SystemDisk
 
 

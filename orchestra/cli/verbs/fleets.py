@@ -77,7 +77,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[Restore | None]:
     from orchestra.cli.verbs.backup_contents import tell_contents
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.security.access.backups import restored_keys
-    from orchestra.store.replication.backup import check_backup, store_of
+    from orchestra.store.replication.backups.backup import check_backup, store_of
 
     async with local_backup(session, text=text) as file:
         await in_daemon_thread(partial(check_backup, file))

@@ -23,7 +23,7 @@ def overridden(session: Session, made: UntypedObject) -> UntypedObject:
     if not text:
         return made
     from orchestra.cli.verbs.patch import parse_patch
-    from orchestra.store.objects.patching import patched
+    from orchestra.store.objects.verbs.patching import patched
 
     try:
         return patched(kind_of(made), made, how, parse_patch(text.encode(errors="surrogateescape"), how))

@@ -16,8 +16,8 @@ from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
     from orchestra.master.backups.contents import Contents
-    from orchestra.store.replication.backup import BackupInfo
-    from orchestra.store.replication.bootstrap import Bootstrap
+    from orchestra.store.replication.backups.backup import BackupInfo
+    from orchestra.store.replication.storage.bootstrap import Bootstrap
 
 _COLUMNS = ("HASH", "REVISION", "KEYS", "SIZE")
 # The names of its files have colons.
@@ -84,7 +84,7 @@ async def save(session: Session) -> int:
     if "data-dir" in session.given:
         return await _save_offline(session, path, place)
     from orchestra.cli.verbs.backup_contents import save_items
-    from orchestra.store.replication.backup import BackupWriter
+    from orchestra.store.replication.backups.backup import BackupWriter
 
     # The file is created only when the first part arrives.
     parts = session.client.snapshot()
@@ -160,7 +160,7 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
         raise UsageError("--volumes takes a running cluster: a master's --data-dir has no volumes")
     from orchestra.images.registry.backups import piece_items
     from orchestra.security.access.backups import keyring_in
-    from orchestra.store.replication.salvage import save_offline
+    from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
     items = None if session.options.no_images else partial(piece_items, data_dir)
@@ -206,7 +206,7 @@ async def list_stored(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _form(session)
-    from orchestra.store.replication.backup import check_backup
+    from orchestra.store.replication.backups.backup import check_backup
 
     async with local_backup(session) as path:
         _tell(session, path, check_backup(path))
@@ -222,7 +222,7 @@ async def restore(session: Session) -> int:
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images
-    from orchestra.store.replication.backup import check_backup
+    from orchestra.store.replication.backups.backup import check_backup
 
     async with local_backup(session, must_be_named=len(_names(session)) > 1) as path:
         bootstrap = _bootstrap(session, check_backup(path).hash)
@@ -261,7 +261,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     from orchestra.security.access import backups, key_file
     from orchestra.store.persistence.disk import SystemDisk
-    from orchestra.store.replication.backup import copy_without, restore_backup, store_of
+    from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_of
 
     data_dir = Path(session.options.data_dir)
     store = store_of(path)
@@ -294,7 +294,7 @@ def _bootstrap(session: Session, content: str) -> "Bootstrap":
     """The identity of the new cluster, which always differs from that of the saved one."""
     options = session.options
     from orchestra.cli.daemons.master_flags import initial_cluster
-    from orchestra.store.replication.bootstrap import several_members, single_member
+    from orchestra.store.replication.storage.bootstrap import several_members, single_member
 
     members = initial_cluster(options.initial_cluster)
     if not members:

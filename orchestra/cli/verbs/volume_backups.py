@@ -20,9 +20,9 @@ from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.backups import VOLUMES, SavedVolume, saved_volume
 from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import storage
-from orchestra.store.persistence.annex import Annex
+from orchestra.store.persistence.backup_archive import Annex
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backup import check_backup
+from orchestra.store.replication.backups.backup import check_backup
 
 
 async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -> int:

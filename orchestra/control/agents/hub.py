@@ -64,7 +64,7 @@ from orchestra.security.auth.machines import CONNECT_AGENT
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
-from orchestra.store.space import Space
+from orchestra.store.storage_capacity import Space
 
 log = get_logger("agents")
 

@@ -10,7 +10,7 @@ from orchestra.control.controllers.framework.contract import DONE, ControllerCon
 from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, UntypedObject, kind_of
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
-from orchestra.store.objects.admission.namespaces import PUBLIC
+from orchestra.store.objects.admission.plugins.namespaces import PUBLIC
 
 _OBJECTS: Final[dict[str, UntypedObject]] = {
     **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},

@@ -28,8 +28,8 @@ from orchestra.pb import core, meta
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
 from orchestra.store.objects.authors import controller, writing_as
-from orchestra.store.objects.evicting import BY_API
-from orchestra.store.space import Space
+from orchestra.store.objects.verbs.evicting import BY_API
+from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
 
 log = get_logger("demand")

@@ -24,7 +24,7 @@ from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, storage
 from orchestra.store.events import Recorder
 from orchestra.store.objects import ObjectStore
-from orchestra.store.space import Space
+from orchestra.store.storage_capacity import Space
 
 log = get_logger("scheduler")
 

@@ -16,7 +16,7 @@ from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-from orchestra.store.objects.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import BY_API
 
 
 class Ledger:

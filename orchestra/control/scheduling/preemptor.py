@@ -24,11 +24,11 @@ from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import selected
 from orchestra.pb import core, meta, policy
+from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.evicting import Cause
-from orchestra.store.parts import NO_PART
+from orchestra.store.objects.verbs.evicting import Cause
 
 # The nodes where no preemption can help are remembered for this many priorities and sizes of pods.
 _SIZES_KEPT: Final = 64

@@ -25,7 +25,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import controller, writing_as
-from orchestra.store.objects.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import BY_API
 
 log = get_logger("rebalancer")
 

@@ -36,13 +36,13 @@ from orchestra.objects.kinds import (
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
 from orchestra.pb import core
+from orchestra.store.change_detection import STATUS
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
-from orchestra.store.objects.relief import run_workers
-from orchestra.store.parts import STATUS
-from orchestra.store.space import Space
+from orchestra.store.objects.worker_pool import run_workers
+from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
 
 # At most this many pods are scheduled in one round. Their bindings share commits.

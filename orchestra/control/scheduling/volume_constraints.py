@@ -10,7 +10,7 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.objects import volumes
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
-from orchestra.store.space import UNLIMITED, Demand, Space
+from orchestra.store.storage_capacity import UNLIMITED, Demand, Space
 from orchestra.store.volume_caches import VolumeCaches
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"

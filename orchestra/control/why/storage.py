@@ -16,7 +16,7 @@ from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
 from orchestra.store.cache import Key, ObjectCache
-from orchestra.store.space import Space
+from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:

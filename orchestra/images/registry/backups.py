@@ -9,7 +9,7 @@ from orchestra.store.image_records import PIECE_ITEMS, PREFIX, Record, record_of
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
-from orchestra.store.persistence.annex import Annex
+from orchestra.store.persistence.backup_archive import Annex
 
 
 def records_in(store: Machine) -> list[Record]:

@@ -13,9 +13,9 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.encoding import encoded
-from orchestra.store.persistence.annex import Annex, Item
+from orchestra.store.persistence.backup_archive import Annex, Item
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backup import store_of
+from orchestra.store.replication.backups.backup import store_of
 
 
 class Count(NamedTuple):

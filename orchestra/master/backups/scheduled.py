@@ -25,7 +25,7 @@ from orchestra.pb.backups_v1_pb2 import ItemPart
 from orchestra.security.access.keys import MasterKeys
 from orchestra.store.events import EventType, Recorder
 from orchestra.store.mvcc.model import Compare
-from orchestra.store.persistence.annex import AnnexWriter
+from orchestra.store.persistence.backup_archive import AnnexWriter
 from orchestra.store.replication.member import Member
 
 log = get_logger("backups")

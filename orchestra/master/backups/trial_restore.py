@@ -14,9 +14,9 @@ from orchestra.security.access.sealed_store import key_number, unsealed
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Range
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backup import restore_backup, store_of
-from orchestra.store.replication.bootstrap import single_member
+from orchestra.store.replication.backups.backup import restore_backup, store_of
 from orchestra.store.replication.member import Member
+from orchestra.store.replication.storage.bootstrap import single_member
 
 
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:

@@ -16,7 +16,7 @@ from orchestra.master.backups.destinations import Place, open_place
 from orchestra.master.backups.job import Job, Outcome
 from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
-from orchestra.store.replication.backup import check_backup
+from orchestra.store.replication.backups.backup import check_backup
 
 
 async def carry_out(job: Job) -> Outcome:

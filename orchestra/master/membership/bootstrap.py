@@ -19,9 +19,9 @@ from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.security.access.keys import MasterKeys
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.identity import load_identity
-from orchestra.store.replication import bootstrap
-from orchestra.store.replication.bootstrap import Bootstrap
-from orchestra.store.replication.hello import ask_hello
+from orchestra.store.replication.network.hello import ask_hello
+from orchestra.store.replication.storage import bootstrap
+from orchestra.store.replication.storage.bootstrap import Bootstrap
 
 log = get_logger("master")
 

@@ -6,10 +6,10 @@ from typing import Final
 
 from orchestra.pb import coordination
 from orchestra.store.events import Recorder
-from orchestra.store.replication.conditions import SLOW_DISK, Condition, condition_of
-from orchestra.store.replication.hello import AskHello
+from orchestra.store.replication.health import SLOW_DISK, Condition, condition_of
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo
+from orchestra.store.replication.network.hello import AskHello
 
 CHECK_SECONDS: Final = 2.0
 HELLO_SECONDS: Final = 1.0

@@ -24,8 +24,8 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.keys import MasterKeys
 from orchestra.security.pki.certificates import pinned_authority
 from orchestra.store.raft.model import Configuration
-from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.membership import MemberInfo, encode
+from orchestra.store.replication.storage.bootstrap import Bootstrap
 
 log = get_logger("master")
 

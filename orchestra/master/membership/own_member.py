@@ -12,10 +12,10 @@ from orchestra.base.log import get_logger
 from orchestra.master.settings import MasterSettings
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.raft.encoding import configuration_from_wire
-from orchestra.store.replication.driver import MemberRemoved
-from orchestra.store.replication.hello import AskHello
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo, MembershipRefused, PeerAddressExists
+from orchestra.store.replication.network.hello import AskHello
+from orchestra.store.replication.raft_loop.driver import MemberRemoved
 
 log = get_logger("master")
 

@@ -5,8 +5,8 @@ reaches the subscribers, in the store's order.
 """
 
 from orchestra.store.cache import Key
-from orchestra.store.informer.shared import Informers
-from orchestra.store.informer.single import (
+from orchestra.store.informer.factory import Informers
+from orchestra.store.informer.informer import (
     BY_CONTROLLER,
     BY_NODE,
     BY_OWNER,

@@ -41,7 +41,7 @@ from orchestra.store.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.store.mvcc.past import Past
+from orchestra.store.mvcc.revision_index import Past
 from orchestra.store.mvcc.selection import answer
 
 FIRST_REVISION = 1

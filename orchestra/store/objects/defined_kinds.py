@@ -31,7 +31,7 @@ from orchestra.store.objects.admission.reviewing import Outdated
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import newest_revision
+from orchestra.store.objects.lists.lister import newest_revision
 
 if TYPE_CHECKING:
     from orchestra.objects.custom import Definition

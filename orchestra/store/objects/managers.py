@@ -7,8 +7,8 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import packing, recording
 from orchestra.objects.ownership.scopes import Scope
-from orchestra.store.objects.operations import Create, Update, Write
 from orchestra.store.objects.options import WriteOptions
+from orchestra.store.objects.writes.operations import Create, Update, Write
 
 _RECORDED = (Create, Update)
 

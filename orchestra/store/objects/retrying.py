@@ -10,12 +10,12 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.chain import Chain
-from orchestra.store.objects.committing import WriteConflict, Written, modified
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.operations import Create, Write
 from orchestra.store.objects.pipeline import Pipeline, is_expected
+from orchestra.store.objects.writes.chain import Chain
+from orchestra.store.objects.writes.commit import WriteConflict, Written, modified
+from orchestra.store.objects.writes.operations import Create, Write
 
 # Makes the request of one attempt from the stored object; None: nothing to write.
 Attempt = Callable[[UntypedObject], Awaitable[Write | None]]

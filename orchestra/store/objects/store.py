@@ -17,21 +17,21 @@ from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.configurations import Authorize, Configurations
 from orchestra.store.objects.admission.contract import Plugin
-from orchestra.store.objects.admission.namespaces import PERMANENT
-from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
+from orchestra.store.objects.admission.plugins.namespaces import PERMANENT
+from orchestra.store.objects.admission.policy.reviewer import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.admission.webhooks.dispatching import Webhooks
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
-from orchestra.store.objects.feeds import Feeds
+from orchestra.store.objects.extension_client import Remote
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page, newest_revision
+from orchestra.store.objects.lists.lister import Encoded, EncodedPage, Filter, Page, newest_revision
 from orchestra.store.objects.options import WriteOptions
-from orchestra.store.objects.pod_verbs import PodWriter
-from orchestra.store.objects.remote import Remote
-from orchestra.store.objects.watch import ObjectWatch
+from orchestra.store.objects.verbs.pods import PodWriter
+from orchestra.store.objects.watches.object_watch import ObjectWatch
+from orchestra.store.objects.watches.watch_cache import Feeds
 
 
 class ObjectStore(PodWriter):

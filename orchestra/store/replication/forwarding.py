@@ -7,8 +7,8 @@ from orchestra.store.mvcc.commands import check_known
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader, TooManyPending
 from orchestra.store.raft.model import Role
-from orchestra.store.replication.messages import PeerMessage, Propose, ProposeRefused
-from orchestra.store.replication.proposals import Proposals, TakenSequences, stamped
+from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
+from orchestra.store.replication.requests.proposals import Proposals, TakenSequences, stamped
 
 # The leader appends up to this many batches at once: they share one sync.
 _BATCHES = 4

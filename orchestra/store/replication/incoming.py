@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.persistence.snapshots import SnapshotWriter
 from orchestra.store.raft.model import HardState, SnapshotChunk, SnapshotMark
-from orchestra.store.replication.datadir import DataDirectory
-from orchestra.store.replication.io import IoThread
+from orchestra.store.replication.storage.datadir import DataDirectory
+from orchestra.store.replication.storage.io_thread import IoThread
 
 
 class IncomingSnapshot:

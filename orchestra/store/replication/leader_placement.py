@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from orchestra.store.replication.messages import Echo, Probe
+from orchestra.store.replication.network.messages import Echo, Probe
 
 PROBE_SECONDS: Final = 1.0
 # The shortest of the last samples counts: a busy machine delays single ones.

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.membership import addresses
-from orchestra.store.replication.messages import PeerMessage
-from orchestra.store.replication.transport import Transport
+from orchestra.store.replication.network.messages import PeerMessage
+from orchestra.store.replication.network.transport import Transport
 
 
 class Links:

@@ -25,14 +25,10 @@ from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Entry, SnapshotMark
-from orchestra.store.replication.applier import Applier
-from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.contact import Contact
-from orchestra.store.replication.driver import Driver, MemberRemoved
-from orchestra.store.replication.election import MemberElection
-from orchestra.store.replication.files import MemberFiles
-from orchestra.store.replication.io import IoThread, SystemIoThread
-from orchestra.store.replication.leader_service import LeaderService
+from orchestra.store.replication.leader.election import MemberElection
+from orchestra.store.replication.leader.reconfiguration import Reconfiguration
+from orchestra.store.replication.leader.service import LeaderService
 from orchestra.store.replication.links import Links
 from orchestra.store.replication.member_view import MemberView
 from orchestra.store.replication.membership import (
@@ -42,15 +38,19 @@ from orchestra.store.replication.membership import (
     UnhealthyCluster,
     encode_member,
 )
-from orchestra.store.replication.messages import Ask
-from orchestra.store.replication.reconfiguration import Reconfiguration
-from orchestra.store.replication.replicated_log import ReplicatedLog
-from orchestra.store.replication.restart import restored_core
+from orchestra.store.replication.network.messages import Ask
+from orchestra.store.replication.network.transport import NoTransport, Transport
+from orchestra.store.replication.raft_loop.applier import Applier
+from orchestra.store.replication.raft_loop.driver import Driver, MemberRemoved
+from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
+from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.settings import MemberSettings
-from orchestra.store.replication.snapshots import SnapshotTaker
+from orchestra.store.replication.storage.bootstrap import Bootstrap
+from orchestra.store.replication.storage.io_thread import IoThread, SystemIoThread
+from orchestra.store.replication.storage.member_files import MemberFiles
+from orchestra.store.replication.storage.recovery import restored_core
 from orchestra.store.replication.tasks import MemberTasks
-from orchestra.store.replication.transport import NoTransport, Transport
 
 # A member that is closed waits this long for another one to take over and for its last writes.
 CLOSE_SECONDS = 1.0
@@ -269,7 +269,7 @@ class Member(MemberView):
     async def snapshot_chunks(self) -> AsyncIterator[bytes]:
         """The bytes of a backup, with every write answered before the call. Raises: StoreUnavailable."""
         # Imported here, because it needs `zipfile` and three libraries for compression.
-        from orchestra.store.replication.backup import backup_parts
+        from orchestra.store.replication.backups.backup import backup_parts
 
         await self._requests.read_barrier()
         mark, machine = self._driver.state()

@@ -7,15 +7,15 @@ from orchestra.store.mvcc.machine import Machine
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
 from orchestra.store.raft.model import Configuration
-from orchestra.store.replication.applier import Applier
-from orchestra.store.replication.conditions import Condition, catching_up, slow_disk
 from orchestra.store.replication.disk_pace import DiskPace
-from orchestra.store.replication.driver import Driver
-from orchestra.store.replication.files import MemberFiles
+from orchestra.store.replication.health import Condition, catching_up, slow_disk
 from orchestra.store.replication.membership import Membership, decode
+from orchestra.store.replication.raft_loop.applier import Applier
+from orchestra.store.replication.raft_loop.driver import Driver
+from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
 from orchestra.store.replication.role import RoleTracker
-from orchestra.store.replication.snapshots import SnapshotTaker
 from orchestra.store.replication.status import MemberStatus
+from orchestra.store.replication.storage.member_files import MemberFiles
 
 
 # A follower asks after each batch of writes.

@@ -6,9 +6,9 @@ from orchestra.base.clock import Clock
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Role
-from orchestra.store.replication.applier import Applier
-from orchestra.store.replication.housekeeping import Housekeeping
-from orchestra.store.replication.replicated_log import ReplicatedLog
+from orchestra.store.replication.leader.housekeeping import Housekeeping
+from orchestra.store.replication.raft_loop.applier import Applier
+from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.tasks import MemberTasks
 
 

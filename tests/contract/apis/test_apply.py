@@ -12,7 +12,7 @@ from orchestra.base.errors import (
 from orchestra.objects.kinds import DEPLOYMENT, Kind
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.objects.patching import LAST_APPLIED
+from orchestra.store.objects.verbs.patching import LAST_APPLIED
 from tests.contract.apis.door import Door
 from tests.contract.apis.steps import (
     EVERY_KIND,

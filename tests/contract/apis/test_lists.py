@@ -12,7 +12,7 @@ from orchestra.base.errors import (
 )
 from orchestra.objects.kinds import POD, Kind
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.objects.listing import CHUNK_KEYS
+from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.door import Door
 from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,

@@ -11,7 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import insight_v1_pb2 as insight
-from orchestra.store.objects.continuing import Position
+from orchestra.store.objects.lists.continue_tokens import Position
 from tests.integration.access.test_rest import Rest, administrator
 from tests.waiting import until
 

@@ -11,7 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
 from tests.integration.access.secure_master import secure_master
 from tests.integration.access.test_rest import DEFAULT, Rest, administrator
-from tests.unit.store.objects.test_admission_policies import config, enforce, made, policy
+from tests.unit.store.objects.admission.test_policies import config, enforce, made, policy
 from tests.waiting import until
 
 PF = ("x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid")

@@ -12,7 +12,7 @@ from cryptography import x509
 from orchestra.api.requests.outbound import pools
 from orchestra.api.requests.outbound.pools import IDLE_MAX
 from orchestra.pb import admissionregistration, core, discovery, meta
-from orchestra.store.objects.remote import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import RemoteError, Server, Why
 from tests.integration.api_master import serving
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import DEADLINE_SECONDS

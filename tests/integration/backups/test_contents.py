@@ -9,10 +9,10 @@ from contextlib import closing
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.store.persistence.annex import Annex
+from orchestra.store.persistence.backup_archive import Annex
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
-from orchestra.store.replication.backup import check_backup
+from orchestra.store.replication.backups.backup import check_backup
 from tests.integration.access.secure_master import secure_master, typed
 from tests.integration.backups.test_scheduled import RARELY, told
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of

@@ -19,7 +19,7 @@ from orchestra.master.backups.s3 import PART_BYTES
 from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.worker import carry_out
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.replication.backup import write_backup
+from orchestra.store.replication.backups.backup import write_backup
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import secure_master, typed
 from tests.needs import needs

@@ -26,9 +26,9 @@ from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.objects import ObjectStore
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Configuration
-from orchestra.store.replication.bootstrap import Bootstrap
-from orchestra.store.replication.hello import HELLO_SECONDS
+from orchestra.store.replication.network.hello import HELLO_SECONDS
 from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.storage.bootstrap import Bootstrap
 from tests.simulation.cluster.committed import Committed
 from tests.simulation.cluster.wire import Wire, WireForwarding
 from tests.simulation.group import world as group

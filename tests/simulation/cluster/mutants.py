@@ -26,7 +26,7 @@ from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Txn
 from orchestra.store.objects.defined_kinds import DefinedKinds
-from orchestra.store.replication.replicated_log import ReplicatedLog
+from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 
 
 def _unguarded(real: Any) -> Any:

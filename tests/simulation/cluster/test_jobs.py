@@ -15,7 +15,7 @@ from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core, meta
-from orchestra.store.objects.series import PodSeries
+from orchestra.store.objects.verbs.pod_batches import PodSeries
 from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults

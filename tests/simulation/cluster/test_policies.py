@@ -9,9 +9,9 @@ import pytest
 
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, RESOURCE_QUOTA, Kind
-from orchestra.store.objects import evicting
-from orchestra.store.objects.admission import policies
-from orchestra.store.objects.claims import NO_CLAIMS
+from orchestra.store.objects.admission.plugins import quotas
+from orchestra.store.objects.reservations import NO_CLAIMS
+from orchestra.store.objects.verbs import evicting
 from tests.conformance.place import message
 from tests.conformance.policies import budget, quota
 from tests.seeds import seeds
@@ -151,7 +151,7 @@ def test_budgets_and_quotas_hold(seed: int) -> None:
     ("owner", "method", "found"),
     [
         (evicting.Evictor, "_claims", "a drain broke the budget"),
-        (policies.Quotas, "charge", "quota is exceeded"),
+        (quotas.Quotas, "charge", "quota is exceeded"),
     ],
 )
 def test_a_check_outside_of_the_transaction_is_found(monkeypatch, owner, method, found) -> None:

@@ -4,8 +4,8 @@ import random
 from collections.abc import Mapping, Sequence
 
 from orchestra.store.raft.model import VoteRequest, VoteResponse
-from orchestra.store.replication.messages import PeerMessage
-from orchestra.store.replication.transport import Lost, Receive
+from orchestra.store.replication.network.messages import PeerMessage
+from orchestra.store.replication.network.transport import Lost, Receive
 from tests.simulation.group.record import Violation
 from tests.simulation.processes import Process, Timeline
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestra.store.persistence.errors import DiskFull, StorageError
-from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.storage.bootstrap import Bootstrap
 from tests.simulation.group.clients import Client, Watcher
 from tests.simulation.group.disk import Disk
 from tests.simulation.group.io import Io

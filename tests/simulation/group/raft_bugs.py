@@ -9,8 +9,8 @@ from orchestra.store.raft import reads as raft_reads
 from orchestra.store.raft.log import RaftLog
 from orchestra.store.raft.model import Heartbeat
 from orchestra.store.raft.state import State
-from orchestra.store.replication import reads
-from orchestra.store.replication.journal import Journal
+from orchestra.store.replication.requests import read_index
+from orchestra.store.replication.storage.journal import Journal
 from tests.simulation.group.planting import Patches, mutant
 
 # Elections.
@@ -175,12 +175,12 @@ def reads_before_its_own_term_is_committed(patches: Patches) -> None:
 
 @mutant("thesis §6.4, step 4: a follower reads once it has applied what it was told")
 def reads_before_it_is_applied(patches: Patches) -> None:
-    answered = reads.Reads.answered
+    answered = read_index.Reads.answered
 
-    def hasty(self: reads.Reads, states: Sequence[Any], applied: int) -> None:
+    def hasty(self: read_index.Reads, states: Sequence[Any], applied: int) -> None:
         answered(self, states, 1 << 62)
 
-    patches.attribute(reads.Reads, "answered", hasty)
+    patches.attribute(read_index.Reads, "answered", hasty)
 
 
 # Slow disks.

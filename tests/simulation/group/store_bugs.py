@@ -9,11 +9,12 @@ from orchestra.store.kv.watch_hub import HistoryWatch, WatchHub
 from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.persistence.wal import Wal
-from orchestra.store.replication import datadir, proposals, restart
-from orchestra.store.replication.housekeeping import Housekeeping
-from orchestra.store.replication.journal import _Replay
-from orchestra.store.replication.leader_service import LeaderService
+from orchestra.store.replication.leader.housekeeping import Housekeeping
+from orchestra.store.replication.leader.service import LeaderService
+from orchestra.store.replication.requests import proposals
 from orchestra.store.replication.role import RoleTracker
+from orchestra.store.replication.storage import datadir, recovery
+from orchestra.store.replication.storage.journal import _Replay
 from tests.simulation.group.planting import Patches, mutant
 
 # Durability.
@@ -22,7 +23,7 @@ from tests.simulation.group.planting import Patches, mutant
 @mutant("etcd #13766: the applied index saved apart from the data it covers")
 def saves_the_applied_index_apart(patches: Patches) -> None:
     open_ = datadir.DataDirectory.__dict__["open"].__func__
-    make = restart.restored_core
+    make = recovery.restored_core
 
     def opened(cls: Any, *arguments: Any, **more: Any) -> Any:
         directory = open_(cls, *arguments, **more)

@@ -12,7 +12,7 @@ import pytest
 
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.replication.conditions import DISK_FULL, DISK_HANGS, SLOW_DISK
+from orchestra.store.replication.health import DISK_FULL, DISK_HANGS, SLOW_DISK
 from orchestra.store.replication.member import Member
 from tests.seeds import seeds
 from tests.simulation.group.failover import quiet, world_of

@@ -14,8 +14,8 @@ from orchestra.store.mvcc.retention import Retention
 from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.raft.log import RaftLog
 from orchestra.store.raft.model import Configuration, Role
-from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.storage.bootstrap import Bootstrap
 from tests.simulation.group.clients import Watcher
 from tests.simulation.group.history import History
 from tests.simulation.group.leases import Promises

@@ -8,7 +8,7 @@ from orchestra.base.errors import InternalError
 from orchestra.pb import apiregistration
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import Answer
+from orchestra.store.objects.extension_client import Answer
 from tests.simulation.cluster import builders
 from tests.unit.objects.custom import samples as custom
 from tests.webhook_servers import Servers, configuration, dead, deny, hang, hook, rule

@@ -40,15 +40,15 @@ from orchestra.store.mvcc.errors import Refused
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import snapshot
-from orchestra.store.objects.patching import parse_patch, patched
+from orchestra.store.objects.verbs.patching import parse_patch, patched
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMark
-from orchestra.store.replication import peer_encoding
-from orchestra.store.replication.backup import backup_parts, check_backup
-from orchestra.store.replication.bootstrap import single_member
-from orchestra.store.replication.datadir import identity_of
-from orchestra.store.replication.journal import Journal
+from orchestra.store.replication.backups.backup import backup_parts, check_backup
+from orchestra.store.replication.network import encoding
+from orchestra.store.replication.storage.bootstrap import single_member
+from orchestra.store.replication.storage.datadir import identity_of
+from orchestra.store.replication.storage.journal import Journal
 from orchestra_agent.network.fallback.addresses import LoopbackAddresses, decode_assignments
 from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.election import Advertisement, Election
@@ -163,11 +163,8 @@ def etcd_requests(data):
 
 def peer_messages(data):
     with suppress(DecodeError, BadRequest):
-        messages = peer_encoding.decode(raft.PeerMessages.FromString(data), 1, 2)
-        assert (
-            peer_encoding.decode(raft.PeerMessages.FromString(peer_encoding.encode(messages)), 1, 2)
-            == messages
-        )
+        messages = encoding.decode(raft.PeerMessages.FromString(data), 1, 2)
+        assert encoding.decode(raft.PeerMessages.FromString(encoding.encode(messages)), 1, 2) == messages
 
 
 def _folder():

@@ -8,7 +8,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.pb import store_v1_pb2 as store
 from orchestra.store.mvcc.snapshot import restore
-from orchestra.store.replication.peer_encoding import decode
+from orchestra.store.replication.network.encoding import decode
 from tests.unit.fuzz.decoders import TARGETS
 
 

@@ -21,7 +21,7 @@ from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.times import format_duration, parse_duration_ns
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, authentication, core, meta
-from orchestra.store.objects.patching import LAST_APPLIED
+from orchestra.store.objects.verbs.patching import LAST_APPLIED
 from tests.unit.objects.test_any_object import fill
 from tests.unit.store import samples
 

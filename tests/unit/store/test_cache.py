@@ -9,10 +9,10 @@ from orchestra.aio.time_slicing import SLICE_STEPS
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta
 from orchestra.store.cache import ObjectCache
+from orchestra.store.change_detection import METADATA, NO_PART, SPEC, STATUS, changed_parts
 from orchestra.store.informer import BY_NODE, Informer, owners
-from orchestra.store.parts import METADATA, NO_PART, SPEC, STATUS, changed_parts
+from tests.unit.store.informer.test_informer import running
 from tests.unit.store.samples import pod
-from tests.unit.store.test_informer import running
 
 MANY = 4 * SLICE_STEPS
 INDEXES = {

@@ -17,8 +17,8 @@ from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import Filter
-from orchestra.store.objects.watch import BOOKMARK_EVENTS, ObjectWatch
+from orchestra.store.objects.lists.lister import Filter
+from orchestra.store.objects.watches.object_watch import BOOKMARK_EVENTS, ObjectWatch
 from tests.unit.store.samples import node, pod
 
 

@@ -12,7 +12,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import Answer, Headers, Server
+from orchestra.store.objects.extension_client import Answer, Headers, Server
 
 if TYPE_CHECKING:
     from orchestra.api.requests.outbound.pools import Pools

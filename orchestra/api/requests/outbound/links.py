@@ -13,7 +13,7 @@ from orchestra.api.requests.outbound.lines import Line
 from orchestra.api.requests.responses import PACKED, headers_of, next_event
 from orchestra.api.requests.tunnel import TlsTunnel
 from orchestra.objects.network.proxy_targets import Place
-from orchestra.store.objects.remote import Headers, RemoteError, Why
+from orchestra.store.objects.extension_client import Headers, RemoteError, Why
 
 _HEAD_BYTES_MAX: Final = 256 << 10
 _LARGE_BYTES: Final = 256 << 10

@@ -14,7 +14,7 @@ from orchestra.objects.workloads.scale_to_zero import is_waiting, wakes
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import RemoteError, Server, Why
 
 
 async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], bool]:

@@ -28,7 +28,15 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
 from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import IS_ROUTINE, Answer, Headers, RemoteError, Server, Why, failure_of
+from orchestra.store.objects.extension_client import (
+    IS_ROUTINE,
+    Answer,
+    Headers,
+    RemoteError,
+    Server,
+    Why,
+    failure_of,
+)
 
 # For each server at each master. Further calls wait for their turn, and further streams are refused.
 CALLS_MAX: Final = 128

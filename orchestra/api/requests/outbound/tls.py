@@ -12,7 +12,7 @@ from orchestra.api.requests.tunnel import Connection, TlsTunnel
 from orchestra.base.go_x509.certificate import Certificate
 from orchestra.base.go_x509.pem import bundle_problem
 from orchestra.security.pki.servers import Untrusted, read_bundle, verify_server
-from orchestra.store.objects.remote import RemoteError, Server, Why
+from orchestra.store.objects.extension_client import RemoteError, Server, Why
 
 
 class Securing:

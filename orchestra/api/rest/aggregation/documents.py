@@ -14,7 +14,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.aggregation import json_object, parse_resources
 from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import (
+from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
     Answer,

@@ -15,7 +15,7 @@ from orchestra.objects.aggregation import EXTRA_PREFIX, GROUP_HEADER, UID_HEADER
 from orchestra.objects.kinds import UntypedObject
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import User
-from orchestra.store.objects.remote import RemoteError, aggregated_server
+from orchestra.store.objects.extension_client import RemoteError, aggregated_server
 
 # A body up to this size is read first, and a larger one is streamed.
 _WHOLE_BYTES: Final = 256 << 10

@@ -11,7 +11,7 @@ from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-from orchestra.store.space import Space
+from orchestra.store.storage_capacity import Space
 
 _KEY: Final = "node-resources"
 

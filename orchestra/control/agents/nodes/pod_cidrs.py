@@ -25,8 +25,8 @@ from orchestra.store.informer import Informers
 from orchestra.store.mvcc.model import Put
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import EXEMPT, writing_as
-from orchestra.store.objects.claims import NO_CLAIMS, Claim, Claims
 from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.reservations import NO_CLAIMS, Claim, Claims
 
 log = get_logger("agents")
 

@@ -30,7 +30,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import meta
 from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.relief import run_workers, sleep_relieved
+from orchestra.store.objects.worker_pool import run_workers, sleep_relieved
 
 log = get_logger("agents")
 

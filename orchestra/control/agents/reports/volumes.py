@@ -21,7 +21,7 @@ from orchestra.pb import storage
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.relief import run_workers, sleep_relieved
+from orchestra.store.objects.worker_pool import run_workers, sleep_relieved
 
 log = get_logger("agents")
 

@@ -15,7 +15,7 @@ from orchestra.objects.aggregation import is_aggregated, is_available, why_unava
 from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.pb import meta
 from orchestra.store.informer import Handler
-from orchestra.store.objects.remote import aggregated_server, routine
+from orchestra.store.objects.extension_client import aggregated_server, routine
 
 log = get_logger("controllers.aggregation")
 

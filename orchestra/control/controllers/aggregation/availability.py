@@ -22,7 +22,7 @@ from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, UntypedObject
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, waking_replicas
-from orchestra.store.objects.remote import routine
+from orchestra.store.objects.extension_client import routine
 
 # A server that hangs holds a worker for the time of one check.
 WORKERS: Final = 8

@@ -14,7 +14,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import autoscaling, meta
-from orchestra.store.objects.remote import (
+from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
     Answer,

@@ -20,7 +20,13 @@ from orchestra.objects.kinds import API_SERVICE, UntypedObject
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import autoscaling_v2 as v2
-from orchestra.store.objects.remote import AS_AGGREGATOR, RemoteError, aggregated_server, failure_of, parsed
+from orchestra.store.objects.extension_client import (
+    AS_AGGREGATOR,
+    RemoteError,
+    aggregated_server,
+    failure_of,
+    parsed,
+)
 
 # The versions of each API, the preferred one first. Their paths and values are the same.
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}

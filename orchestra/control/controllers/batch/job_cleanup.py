@@ -21,8 +21,8 @@ from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
+from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_CONTROLLER
-from orchestra.store.parts import METADATA
 
 _RECORD_WAIT_NS = 100_000_000
 

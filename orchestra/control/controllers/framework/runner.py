@@ -13,7 +13,7 @@ from orchestra.control.controllers.framework.contract import Reconciler
 from orchestra.control.controllers.framework.identities import author_of
 from orchestra.control.controllers.framework.writes import is_namespace_terminating
 from orchestra.store.objects.authors import writing_as
-from orchestra.store.objects.relief import run_workers
+from orchestra.store.objects.worker_pool import run_workers
 
 log = get_logger("controllers")
 

@@ -21,8 +21,8 @@ from orchestra.control.controllers.plans.ownership import remove_owner
 from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
 from orchestra.objects.kinds import API_SERVICE, EVENT, Kind, UntypedObject, kind_of
 from orchestra.pb import meta
+from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_OWNER, Informer
-from orchestra.store.parts import METADATA
 
 log = get_logger("controllers.garbage")
 

@@ -27,7 +27,7 @@ from orchestra.objects.nodes.reboots import ENDED, FAILED, Reboot, reboot_of, wr
 from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE
-from orchestra.store.objects.evicting import BY_API
+from orchestra.store.objects.verbs.evicting import BY_API
 
 # One key for all nodes, because only one reboots at a time.
 _ALL: Final[Key] = ("", "")

@@ -18,7 +18,7 @@ from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, UntypedOb
 from orchestra.objects.policies import budgets
 from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
-from orchestra.store.objects.evicting import custom_replicas
+from orchestra.store.objects.verbs.evicting import custom_replicas
 
 
 class BudgetsReconciler:

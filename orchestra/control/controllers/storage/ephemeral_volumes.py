@@ -10,7 +10,7 @@ from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
-from orchestra.store.parts import NO_PART
+from orchestra.store.change_detection import NO_PART
 from orchestra.store.volume_caches import VolumeCaches
 
 

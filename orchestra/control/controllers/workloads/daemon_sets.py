@@ -25,7 +25,7 @@ from orchestra.objects.kinds import DAEMON_SET, NODE, POD
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core
-from orchestra.store.parts import METADATA
+from orchestra.store.change_detection import METADATA
 
 
 def _place(pod: core.Pod | None) -> tuple[str, str] | None:

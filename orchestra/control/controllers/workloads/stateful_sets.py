@@ -29,7 +29,7 @@ from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.pods.fencing import fence
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
-from orchestra.store.parts import NO_PART
+from orchestra.store.change_detection import NO_PART
 
 
 class StatefulSetReconciler:

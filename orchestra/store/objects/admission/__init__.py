@@ -7,27 +7,31 @@ Source: Kubernetes, "Admission Control".
 from collections.abc import Callable
 
 from orchestra.store.objects.admission.contract import Plugin
-from orchestra.store.objects.admission.facts import Facts
-from orchestra.store.objects.admission.namespaces import NamespaceLifecycle, PodSecurity
-from orchestra.store.objects.admission.network import (
+from orchestra.store.objects.admission.lookups import Facts
+from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle, PodSecurity
+from orchestra.store.objects.admission.plugins.network import (
     DefaultIngressClass,
     MissingIngressClass,
     ServiceAddresses,
     ServiceRanges,
 )
-from orchestra.store.objects.admission.nodes import NewNodeTaint
-from orchestra.store.objects.admission.pods import (
+from orchestra.store.objects.admission.plugins.nodes import NewNodeTaint
+from orchestra.store.objects.admission.plugins.pods import (
     DefaultTolerations,
     PodAccount,
     PodPriority,
     PodRuntimeClass,
     PriorityClassRules,
 )
-from orchestra.store.objects.admission.policies import LimitRanger
-from orchestra.store.objects.admission.policy_plugins import CompiledExpressions
-from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass, StorageProtection
-from orchestra.store.objects.cluster_ips import ClusterIps
-from orchestra.store.objects.node_ports import NodePorts
+from orchestra.store.objects.admission.plugins.quotas import LimitRanger
+from orchestra.store.objects.admission.plugins.volumes import (
+    ClaimGrowth,
+    DefaultStorageClass,
+    StorageProtection,
+)
+from orchestra.store.objects.admission.policy.reviewer import CompiledExpressions
+from orchestra.store.objects.allocators.cluster_ips import ClusterIps
+from orchestra.store.objects.allocators.node_ports import NodePorts
 
 
 def built_in(

@@ -21,9 +21,9 @@ from orchestra.objects.kinds import (
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target
 from orchestra.store.objects.authors import Author
-from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.reservations import Claims
 
 log = get_logger("admission")
 

@@ -12,8 +12,8 @@ from orchestra.base.records import dataclass
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare
-from orchestra.store.objects.claims import NO_CLAIMS, Claims
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.reservations import NO_CLAIMS, Claims
 
 T = TypeVar("T")
 

@@ -27,10 +27,10 @@ from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, Part
 from orchestra.store.objects.admission.configurations import CONFIGURING, STAMP, STAMPING, Configurations
 from orchestra.store.objects.admission.contract import CREATE, DELETE
-from orchestra.store.objects.admission.facts import Facts, Reliant
+from orchestra.store.objects.admission.lookups import Facts, Reliant
 from orchestra.store.objects.authors import Author
-from orchestra.store.objects.operations import Write
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.writes.operations import Write
 
 _SCALE: Final = Part("autoscaling/v1", "Scale")
 

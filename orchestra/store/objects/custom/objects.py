@@ -7,8 +7,8 @@ from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.reading import CustomReader
 from orchestra.store.objects.custom.writing import CustomWriter
 from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.extension_client import Remote
 from orchestra.store.objects.managers import Managers
-from orchestra.store.objects.remote import Remote
 
 
 class CustomObjects:

@@ -13,9 +13,9 @@ from orchestra.objects.generic.validation import validate_create, validate_statu
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership import recording
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.committing import Committer, WriteConflict, Written
 from orchestra.store.objects.custom.conversion import Converter
-from orchestra.store.objects.operations import Create, Update, Write, run
+from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
+from orchestra.store.objects.writes.operations import Create, Update, Write, run
 
 T = TypeVar("T")
 

@@ -2,9 +2,9 @@
 
 from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.store.replication.conditions import condition_of
-from orchestra.store.replication.hello import ask_hello
-from orchestra.store.replication.peers import PeerLinks
+from orchestra.store.replication.health import condition_of
+from orchestra.store.replication.network.grpc_transport import PeerLinks
+from orchestra.store.replication.network.hello import ask_hello
 
 
 async def test_an_unreachable_member_and_a_starting_one_are_distinguished() -> None:

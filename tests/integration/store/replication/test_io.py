@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from orchestra.store.replication.io import SystemIoThread
+from orchestra.store.replication.storage.io_thread import SystemIoThread
 from tests.waiting import DEADLINE_SECONDS
 
 

@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.errors import Unavailable
 from orchestra.master.membership.bootstrap import has_run
 from orchestra.master.membership.hello import HelloResponder
-from orchestra.store.replication.bootstrap import several_members
+from orchestra.store.replication.storage.bootstrap import several_members
 from tests.unit.store.replication.members import open_member
 
 _CLUSTER = {"m1": ["127.0.0.1:1"], "m2": ["127.0.0.1:2"], "m3": ["127.0.0.1:3"]}

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.objects.findings.masters import detour_findings, link_findings, master_findings
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.replication.conditions import DISK_FULL, Condition, disk_hangs, slow_disk
+from orchestra.store.replication.health import DISK_FULL, Condition, disk_hangs, slow_disk
 
 
 def three() -> list[api.ClusterMember]:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.pb import store_v1_pb2 as pb
-from orchestra.store.mvcc import past
+from orchestra.store.mvcc import revision_index
 from orchestra.store.mvcc.commands import (
     AlarmActivate,
     AlarmDeactivate,
@@ -273,7 +273,7 @@ def test_reads_of_old_revisions_return_the_state_then() -> None:
 @pytest.mark.parametrize("few", [1, 3, 1000])
 def test_an_old_revision_is_read_in_pages_during_writes(few: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its count comes from sorted blocks of changes, from those around them, or from both."""
-    monkeypatch.setattr(past, "_BLOCK", few)
+    monkeypatch.setattr(revision_index, "_BLOCK", few)
     machine, rng = Machine(), random.Random(few)
 
     def write(times: int) -> None:

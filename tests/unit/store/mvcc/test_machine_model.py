@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from orchestra.store.mvcc import past
+from orchestra.store.mvcc import revision_index
 from orchestra.store.mvcc.checks import check_txn
 from orchestra.store.mvcc.commands import (
     AlarmActivate,
@@ -98,7 +98,7 @@ class MachineAgainstModel(RuleBasedStateMachine):
         super().__init__()
         # So that few events suffice for the index and sorted changes to be used.
         self.patch = pytest.MonkeyPatch()
-        self.patch.setattr(past, "_BLOCK", 3)
+        self.patch.setattr(revision_index, "_BLOCK", 3)
         self.machine = Machine()
         self.model = Model([{}], [], 0, set())
         self.never_compacted = Machine()

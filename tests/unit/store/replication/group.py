@@ -7,10 +7,10 @@ from orchestra.base.clock import Clock
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.raft.model import Configuration, Role
-from orchestra.store.replication.bootstrap import Bootstrap, several_members
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import CannotLead, encode
 from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.storage.bootstrap import Bootstrap, several_members
 from tests.unit.store.replication.links import Network
 from tests.unit.store.replication.members import LoopIo, open_member
 from tests.waiting import until

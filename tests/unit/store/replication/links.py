@@ -4,8 +4,8 @@ import asyncio
 import random
 from collections.abc import Mapping, Sequence
 
-from orchestra.store.replication.messages import PeerMessage
-from orchestra.store.replication.transport import Lost, Receive
+from orchestra.store.replication.network.messages import PeerMessage
+from orchestra.store.replication.network.transport import Lost, Receive
 
 
 class Network:

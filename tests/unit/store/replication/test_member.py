@@ -15,8 +15,8 @@ from orchestra.store.kv.contract import Compacted, LeaseNotFound, NoSpace, Store
 from orchestra.store.mvcc.model import DeleteRange, KeyValue, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.persistence.errors import Damaged, DirectoryInUse, DiskFailed, WrongIdentity
-from orchestra.store.replication import proposals
 from orchestra.store.replication.member import Member
+from orchestra.store.replication.requests import proposals
 from orchestra.store.replication.settings import MemberSettings
 from tests.unit.store.persistence.disks import FaultyDisk
 from tests.unit.store.replication.group import WAIT_SECONDS

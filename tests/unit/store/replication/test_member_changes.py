@@ -11,7 +11,6 @@ import pytest
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import state_hash
-from orchestra.store.replication.driver import MemberRemoved
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import (
     LearnerNotReady,
@@ -21,6 +20,7 @@ from orchestra.store.replication.membership import (
     TooManyLearners,
     UnhealthyCluster,
 )
+from orchestra.store.replication.raft_loop.driver import MemberRemoved
 from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, address, id_of, leads
 from tests.waiting import until
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.objects.kinds import UntypedObject
 from orchestra.store.objects.admission.webhooks.hooks import Hook
-from orchestra.store.objects.remote import Why
+from orchestra.store.objects.extension_client import Why
 
 _UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 

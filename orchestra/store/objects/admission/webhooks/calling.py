@@ -18,7 +18,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.webhooks import advice, reviews
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks, Key
-from orchestra.store.objects.remote import Remote, RemoteError, Why
+from orchestra.store.objects.extension_client import Remote, RemoteError, Why
 
 log = get_logger("admission")
 

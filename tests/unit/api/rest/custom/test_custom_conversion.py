@@ -6,7 +6,7 @@ import json
 import pytest
 
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
-from orchestra.store.objects.remote import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import Answer, RemoteError, Why
 from tests.unit.api.rest.custom.widgets import (
     APPLY,
     MERGE,

@@ -14,7 +14,7 @@ from orchestra.control.controllers.aggregation.plans import (
 from orchestra.objects.aggregation import BUILT_IN, availability, is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, NAMESPACE
 from orchestra.pb import core, discovery, meta
-from orchestra.store.objects.remote import RemoteError, Why
+from orchestra.store.objects.extension_client import RemoteError, Why
 from tests.aggregated_server import NAME, Things, add_service, api_service
 from tests.unit.control.controllers.cluster import World
 

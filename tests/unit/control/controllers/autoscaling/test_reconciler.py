@@ -8,7 +8,7 @@ import pytest
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
-from orchestra.store.objects.remote import Answer, RemoteError, Why
+from orchestra.store.objects.extension_client import Answer, RemoteError, Why
 from tests.aggregated_server import ROOT, Things, add_service, api_service
 from tests.simulation.cluster.builders import service
 from tests.unit.api.rest.asking import Rest

@@ -8,7 +8,7 @@ from orchestra.base.errors import Invalid
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, VALIDATING_ADMISSION_POLICY
 from orchestra.objects.policies.flow_defaults import AUTO_UPDATE, LEVELS, SCHEMAS
-from tests.unit.store.objects.test_admission_policies import policy
+from tests.unit.store.objects.admission.test_policies import policy
 
 
 @pytest.fixture

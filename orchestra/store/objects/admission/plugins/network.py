@@ -1,0 +1,100 @@
+"""Admission of Services, of the ranges that their addresses come from, and of Ingresses."""
+
+from dataclasses import replace
+
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR
+from orchestra.objects.network.cluster_ips import addresses_of
+from orchestra.objects.network.ingress_classes import (
+    CLASS_ANNOTATION,
+    CONTROLLER,
+    OWN_CLASS,
+    is_default,
+    is_served,
+)
+from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
+from orchestra.store.objects.admission.lookups import InformedPlugin
+from orchestra.store.objects.allocators.cluster_ips import ClusterIps
+from orchestra.store.objects.allocators.node_ports import NodePorts, release
+from orchestra.store.objects.reservations import Claims
+
+
+class ServiceRanges(InformedPlugin):
+    """Keeps the cluster's address ranges apart, and keeps the ServiceCIDR that holds them."""
+
+    kinds = (SERVICE_CIDR,)
+    operations = (CREATE, UPDATE, DELETE)
+
+    async def admit(self, request: Request) -> None:
+        if request.operation is DELETE:
+            if request.name == KUBERNETES:
+                raise request.forbidden("it holds the cluster's ranges: change them with `orchestra edit`")
+            return
+        others = await self._facts.all(request, SERVICE_CIDR)
+        cidrs = {each.metadata.name: each for each in (*others, request.obj)}
+        services = tuple(service_networks(cidrs.values()))
+        if KUBERNETES in cidrs and (
+            why := conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
+        ):
+            raise request.forbidden(why)
+
+
+class DefaultIngressClass(InformedPlugin):
+    """Gives a new Ingress that names no class the default one; of several, the newest."""
+
+    kinds = (INGRESS,)
+
+    async def mutate(self, request: Request) -> None:
+        ingress = request.obj
+        if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
+            return
+        if defaults := await self._facts.all(request, INGRESS_CLASS, only=is_default):
+            # Orchestra's own class is about to give up its annotation if another has one.
+            others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
+            newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
+            ingress.spec.ingressClassName = newest.metadata.name
+
+
+class MissingIngressClass(InformedPlugin):
+    """Warns of a class that does not exist. Many charts name `nginx`, and get no address and no event."""
+
+    kinds = (INGRESS,)
+    operations = (CREATE, UPDATE)
+
+    async def admit(self, request: Request) -> None:
+        name = request.obj.spec.ingressClassName
+        # A dry run has not stored the class that the same manifests bring.
+        if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
+            return
+        if await self._facts.current(INGRESS_CLASS, name) is not None:
+            return
+        own = await self._facts.current(INGRESS_CLASS, OWN_CLASS)
+        if own is not None and is_served(own):
+            request.how.warn(
+                f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
+                f'class "{OWN_CLASS}", or create "{name}" with the controller {CONTROLLER}'
+            )
+
+
+class ServiceAddresses(Plugin):
+    """Gives a Service its node ports and cluster IPs, and frees them in the write that removes it."""
+
+    kinds = (SERVICE,)
+    operations = (CREATE, UPDATE, DELETE)
+    subresources = None
+
+    def __init__(self, ports: NodePorts, addresses: ClusterIps) -> None:
+        self._ports = ports
+        self._addresses = addresses
+
+    async def admit(self, request: Request) -> None:
+        new = request.obj
+        old = request.old
+        if request.removes:
+            request.claims += Claims(
+                released=release(old) + await self._addresses.release(old, addresses_of(old))
+            )
+        elif request.operation is not DELETE and not request.subresource:
+            request.claims += await self._ports.plan(new, old) + await self._addresses.plan(
+                new, old, strict=request.how.strict
+            )

@@ -1,0 +1,127 @@
+"""Admission of pods: what they get from their account, their classes, and by default."""
+
+from collections.abc import Callable
+from functools import partial
+from operator import attrgetter
+
+from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_ACCOUNT
+from orchestra.objects.pods import token_volume
+from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
+from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
+from orchestra.store.objects.admission.lookups import Facts, InformedPlugin
+
+_IS_DEFAULT = attrgetter("globalDefault")
+
+
+class DefaultTolerations(Plugin):
+    """Gives a pod the two default tolerations."""
+
+    kinds = (POD,)
+    operations = (CREATE, UPDATE)
+
+    async def mutate(self, request: Request) -> None:
+        default_tolerations.add_defaults(request.obj, request.old)
+
+    async def mutate_again(self, request: Request) -> None:
+        # The default tolerations that the pod has by now are not its author's.
+        default_tolerations.add_missing(request.obj, request.old)
+
+
+class PodAccount(InformedPlugin):
+    """Gives a new pod its ServiceAccount, with the token's volume and the pull secrets.
+
+    `suffix` returns the random end of a name.
+    """
+
+    kinds = (POD,)
+    operations = (CREATE, UPDATE)
+
+    def __init__(self, facts: Facts, suffix: Callable[[], str]) -> None:
+        super().__init__(facts)
+        self._suffix = suffix
+
+    async def mutate(self, request: Request) -> None:
+        if request.old is None:
+            if not mirrored(request.obj):
+                await self._complete(request)
+        elif not request.how.strict:
+            _keep_account(request)
+
+    async def _complete(self, request: Request) -> None:
+        spec = request.obj.spec
+        name = account_of(request.obj)
+        namespace = request.namespace
+        spec.serviceAccountName = spec.serviceAccount = name
+        account = await self._facts.one(request, SERVICE_ACCOUNT, name, namespace)
+        # A new namespace's first pod may be faster than the controller that makes the default account.
+        if account is None and name != DEFAULT:
+            request.refuse_if_strict(
+                f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
+            )
+        if wants_token(spec, account):
+            await request.aside(partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix()))
+        if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
+            spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
+
+
+def _keep_account(request: Request) -> None:
+    """Lets a program replace a pod by the manifest that it created it from, as 0.4.0 did."""
+    spec = request.obj.spec
+    old = request.old.spec
+    if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
+        spec.serviceAccountName = spec.serviceAccount = DEFAULT
+    if token_volume.named(spec) is None and (name := token_volume.left_to_agent(old)):
+        token_volume.mount(spec, name)
+
+
+class PodPriority(InformedPlugin):
+    """Gives a new pod the priority and the preemption policy of its class. An update keeps both."""
+
+    kinds = (POD,)
+    operations = (CREATE, UPDATE)
+
+    async def mutate(self, request: Request) -> None:
+        spec = request.obj.spec
+        if request.old is not None:
+            priorities.keep(spec, request.old.spec)
+            return
+        if name := spec.priorityClassName:
+            found = priorities.SYSTEM.get(name) or await self._facts.one(request, PRIORITY_CLASS, name)
+        else:
+            found = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
+        if why := priorities.admit(request.obj, found):
+            request.refuse_if_strict(why)
+
+
+class PriorityClassRules(InformedPlugin):
+    """Refuses a second PriorityClass with globalDefault, and keeps the system's classes."""
+
+    kinds = (PRIORITY_CLASS,)
+    operations = (CREATE, UPDATE, DELETE)
+
+    async def admit(self, request: Request) -> None:
+        if request.operation is DELETE:
+            if request.name in priorities.SYSTEM:
+                request.refuse_if_strict("this is a system priority class and cannot be deleted")
+        elif request.obj.globalDefault:
+            other = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
+            if other is not None and other.metadata.name != request.name:
+                why = f"PriorityClass {other.metadata.name} is already marked as default"
+                raise request.forbidden(f"{why}. Only one default can exist")
+
+
+class PodRuntimeClass(InformedPlugin):
+    """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass."""
+
+    kinds = (POD,)
+
+    async def mutate(self, request: Request) -> None:
+        pod = request.obj
+        if runtime_classes.needs_admission(pod):
+            name = pod.spec.runtimeClassName
+            found = await self._facts.one(request, RUNTIME_CLASS, name) if name else None
+            runtime_classes.admit(pod, found)
+            if found is not None and (warning := runtime_classes.handler_warning(found.handler)):
+                request.how.warn(f"spec.runtimeClassName: {warning}")

@@ -1,0 +1,158 @@
+"""Enforces the LimitRanges and ResourceQuotas of a namespace on the writes in it.
+
+A write adds its use to each quota's status in its own transaction, which fails if a quota has changed since
+it was read. A write first assumes that there are none, and its transaction checks that: so a namespace
+without them costs no read.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import lru_cache, partial
+from typing import Final
+
+from orchestra.base.clock import Clock
+from orchestra.base.errors import forbidden
+from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, UntypedObject
+from orchestra.objects.policies import limit_ranges, quotas
+from orchestra.objects.policies.amounts import parsed
+from orchestra.pb import core
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request, run_for
+from orchestra.store.objects.admission.lookups import InformedPlugin
+from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.reservations import Claim, Claims, rewriting
+
+GOVERNED_NAMESPACES: Final = 4096
+# Through these an update can change what an object uses.
+_RESIZING: Final = ("", "resize")
+# The pairs of a container and an amount of a LimitRange: the most of one write, and the most that need no
+# thread. Each default makes the pod larger. Ordinary pods and ranges have less than a hundred.
+COMBINATIONS_MAX: Final = 20_000
+_FEW_COMBINATIONS: Final = 500
+_VIOLATIONS_SHOWN: Final = 100
+
+
+class LimitRanger(InformedPlugin):
+    """Gives a new pod the defaults of the namespace's LimitRanges, and holds pods and claims to them."""
+
+    kinds = limit_ranges.LIMITED
+    operations = (CREATE, UPDATE)
+    subresources = _RESIZING
+
+    async def mutate(self, request: Request) -> None:
+        if request.old is None:
+            ranges = await self._facts.all(request, LIMIT_RANGE, request.namespace)
+            if ranges:
+                complete = partial(limit_ranges.with_defaults, request.obj, ranges)
+                request.obj = await run_for(request.kind, _is_long(request, ranges), complete)
+
+    async def admit(self, request: Request) -> None:
+        new = request.obj
+        old = request.old
+        if old is not None and new.spec == old.spec:
+            return
+        if ranges := await self._facts.all(request, LIMIT_RANGE, request.namespace):
+            find = partial(_new_violations, new, old, ranges)
+            _forbid(request, await run_for(request.kind, _is_long(request, ranges), find))
+
+
+def _is_long(request: Request, ranges: Sequence[core.LimitRange]) -> bool:
+    """Whether applying the ranges needs a thread. Raises: Forbidden if it is too much for a new object."""
+    count = limit_ranges.combinations(request.obj, ranges)
+    if count > COMBINATIONS_MAX and request.old is None:
+        _forbid(
+            request,
+            f"its containers and the amounts of the namespace's LimitRanges make {count} pairs, and at most "
+            f"{COMBINATIONS_MAX} are allowed: use fewer of either",
+        )
+    return count > _FEW_COMBINATIONS or request.is_large
+
+
+def _new_violations(new: UntypedObject, old: UntypedObject, ranges: Sequence[core.LimitRange]) -> str:
+    # An object that is older than a range may stay as it is.
+    known = set() if old is None else set(limit_ranges.violations(old, ranges))
+    found = [each for each in limit_ranges.violations(new, ranges) if each not in known]
+    return "; ".join(found[:_VIOLATIONS_SHOWN])
+
+
+class Quotas:
+    """The last step of admission. It alone runs under a lock, together with the commit.
+
+    Bound: remembers GOVERNED_NAMESPACES namespaces that have a quota.
+    """
+
+    def __init__(self, lister: Lister, clock: Clock) -> None:
+        self._lister = lister
+        self._clock = clock
+        # The namespaces that may have a quota.
+        self._governed: dict[str, asyncio.Lock] = {}
+
+    def wants(self, request: Request) -> bool:
+        """Whether the write can use more of a quota."""
+        kind = request.kind
+        if request.operation is CREATE:
+            return kind.namespaced and kind is not EVENT
+        return (
+            request.subresource in _RESIZING
+            and kind in quotas.MEASURED
+            and not request.removes
+            and request.obj.spec != request.old.spec
+        )
+
+    def suspect(self, namespace: str) -> None:
+        """Makes the next write in the namespace read its quotas."""
+        if namespace not in self._governed:
+            if len(self._governed) >= GOVERNED_NAMESPACES:
+                del self._governed[next(iter(self._governed))]
+            self._governed[namespace] = asyncio.Lock()
+
+    def turn(self, namespace: str) -> AbstractAsyncContextManager[None]:
+        """Returns the lock that makes writes under a quota take turns.
+
+        Without it, all but one of several simultaneous transactions would fail.
+        """
+        return self._governed.get(namespace) or nullcontext()
+
+    async def charge(self, request: Request) -> Claims:
+        """Returns what the write adds to the quotas. Raises: Forbidden if it does not fit."""
+        namespace = request.namespace
+        # A dry run has no transaction that would check the assumption of none.
+        if namespace not in self._governed and not request.dry_run:
+            return _without_quota(namespace)
+        found, same = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
+        if not found:
+            self._governed.pop(namespace, None)
+        charges = [await self._charge(quota, request) for quota in found]
+        return Claims([each for each in charges if each is not None], unchanged=[same])
+
+    async def _charge(self, quota: core.ResourceQuota, request: Request) -> Claim | None:
+        kind = request.kind
+        new = request.obj
+        old = request.old
+        if kind is POD and (old is None or not quotas.unspecified(quota, old)):
+            _forbid(request, quotas.unspecified(quota, new))
+        now_ns = self._clock.wall_ns()
+        more = quotas.growth(quota, new, old, now_ns)
+        if not more:
+            return None
+        used = parsed(quota.status.used)
+        if not more.keys() <= used.keys() or quotas.excess(quota, used, more):
+            # The controller may not have counted yet, or not since the last deletion.
+            existing, _ = await self._lister.current(Filter(kind, request.namespace))
+            if old is None:
+                # A create of an existing name is to fail with AlreadyExists.
+                existing = [each for each in existing if each.metadata.name != new.metadata.name]
+            used |= quotas.total(quota, kind, existing, now_ns)
+            _forbid(request, quotas.excess(quota, used, more))
+        return rewriting(quotas.with_use(quota, used | {name: used[name] + more[name] for name in more}))
+
+
+@lru_cache(256)
+def _without_quota(namespace: str) -> Claims:
+    return Claims(unchanged=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
+
+
+def _forbid(request: Request, why: str) -> None:
+    if why:
+        # Without the random suffix, so that a controller's retries report one and the same failure.
+        raise forbidden(request.kind.resource, request.obj.metadata.generateName or request.name, why)

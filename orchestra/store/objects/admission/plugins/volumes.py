@@ -1,0 +1,70 @@
+"""Admission of claims and volumes."""
+
+from orchestra.objects.kinds import (
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    STORAGE_CLASS,
+    VOLUME_ATTRIBUTES_CLASS,
+)
+from orchestra.objects.volumes import (
+    ATTRIBUTES_PROTECTION,
+    CLAIM_PROTECTION,
+    VOLUME_PROTECTION,
+    class_of,
+    storage_bytes,
+)
+from orchestra.objects.volumes.matching import default_class, lacks_class
+from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
+from orchestra.store.objects.admission.lookups import InformedPlugin
+
+_PROTECTIONS = {
+    PERSISTENT_VOLUME_CLAIM: CLAIM_PROTECTION,
+    PERSISTENT_VOLUME: VOLUME_PROTECTION,
+    VOLUME_ATTRIBUTES_CLASS: ATTRIBUTES_PROTECTION,
+}
+
+
+class DefaultStorageClass(InformedPlugin):
+    """Gives a new claim that names no class the default one."""
+
+    kinds = (PERSISTENT_VOLUME_CLAIM,)
+
+    async def mutate(self, request: Request) -> None:
+        claim = request.obj
+        if lacks_class(claim) and (name := default_class(await self._facts.all(request, STORAGE_CLASS))):
+            claim.spec.storageClassName = name
+
+
+class StorageProtection(Plugin):
+    """Gives a new claim, volume or class of attributes the finalizer that keeps it while it is in use."""
+
+    kinds = tuple(_PROTECTIONS)
+    needs_caller = True
+
+    async def mutate(self, request: Request) -> None:
+        finalizer = _PROTECTIONS[request.kind]
+        if finalizer not in request.obj.metadata.finalizers:
+            request.obj.metadata.finalizers.append(finalizer)
+
+
+class ClaimGrowth(InformedPlugin):
+    """Lets a claim grow only if its class allows that."""
+
+    kinds = (PERSISTENT_VOLUME_CLAIM,)
+    operations = (UPDATE,)
+
+    async def admit(self, request: Request) -> None:
+        claim = request.obj
+        old = request.old
+        had = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
+        if storage_bytes(claim.spec.resources.requests) <= had:
+            return
+        if old.status.phase != "Bound":
+            request.refuse_if_strict("Only bound persistent volume claims can be expanded")
+        name = class_of(claim)
+        storage_class = await self._facts.one(request, STORAGE_CLASS, name) if name else None
+        if storage_class is None or not storage_class.allowVolumeExpansion:
+            raise request.forbidden(
+                "only dynamically provisioned pvc can be resized and the storageclass that provisions the "
+                "pvc must support resize: a claim grows only if its storageclass has allowVolumeExpansion"
+            )

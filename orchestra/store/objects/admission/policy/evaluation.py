@@ -1,0 +1,161 @@
+"""Enforces ValidatingAdmissionPolicies. Source: k8s.io/apiserver/pkg/admission/plugin/policy."""
+
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, TooLarge, Violation
+from orchestra.objects.expressions.compiling import policy_source
+from orchestra.objects.expressions.evaluating import Evaluation, Failure, Verdict
+from orchestra.objects.generic.documents import document_of
+from orchestra.objects.kinds import (
+    Kind,
+    UntypedObject,
+)
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.selectors import selector_from
+from orchestra.store.objects.admission.attributes import Attributes, Json
+from orchestra.store.objects.admission.expressions import Expressions, programs_of
+from orchestra.store.objects.admission.policy.bindings import Binding, Parameters, Policy
+
+_ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "RequestEntityTooLarge": TooLarge}
+_FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
+# A write reports no more failures than this as warnings, and as many to the audit log.
+_REPORTED_MAX: Final = 64
+# A write's transaction has room to compare about so many parameters. Further ones are read each time.
+_PREMISES_MAX: Final = 32
+
+
+class _Misconfigured(Exception):
+    """A binding cannot be evaluated. The policy's failure policy applies."""
+
+
+class Review:
+    """One request before all policies. The first denial refuses it, after the others have had their say."""
+
+    def __init__(self, attributes: Attributes, objects: Parameters) -> None:
+        self._attributes = attributes
+        self._objects = objects
+        self._expressions = Expressions(attributes)
+        self._denial: Failure | None = None
+        self._warnings: dict[str, None] = {}
+        self._audited: list[Json] = []
+
+    async def apply(self, policy: Policy, form: Resource) -> None:
+        """Evaluates a policy that matches the request in a form. Raises: ApiError."""
+        attributes = self._attributes
+        wanted = policy.spec.paramKind
+        if wanted.kind and attributes.kinds.named(wanted.apiVersion, wanted.kind) is None:
+            # A master that has just started may not know the kind yet.
+            await self._objects.defined.catch_up()
+        params_form = attributes.kinds.named(wanted.apiVersion, wanted.kind)
+        if policy.spec.HasField("paramKind") and params_form is None:
+            kind = f"{'' if '/' in wanted.apiVersion else '/'}{wanted.apiVersion}, Kind={wanted.kind}"
+            why = f"failed to configure policy: failed to find resource referenced by paramKind: '{kind}'"
+            self._fail(policy, None, why)
+            return
+        annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
+        judge = partial(Evaluation.verdict, spec=policy.spec)
+        for binding in policy.bindings:
+            if not (binding.match.form(attributes) and await binding.match.selectors.select(attributes)):
+                continue
+            try:
+                parameters = await self._parameters(params_form, binding.spec)
+            except _Misconfigured as error:
+                self._fail(policy, binding, f"failed to configure binding: {error}")
+                continue
+            policy.programs = policy.programs or await programs_of(policy_source(policy.spec))
+            for each in parameters:
+                params = None if params_form is None or each is None else document_of(params_form, each)
+                verdict = await self._expressions.run(policy.programs, form, params, judge)
+                self._note(policy, binding, verdict)
+                for key, value in verdict.annotations:
+                    if len(annotations[key]) < _REPORTED_MAX:
+                        annotations[key][value] = None
+        for key, values in annotations.items():
+            attributes.annotate(f"{policy.name}/{key}", ", ".join(values))
+
+    async def _parameters(self, form: Resource | None, binding: Any) -> Sequence[UntypedObject]:
+        """Returns the objects that a binding refers to, or else one None. Raises: _Misconfigured."""
+        if form is None or not binding.HasField("paramRef"):
+            return [None]
+        reference = binding.paramRef
+        namespace = (reference.namespace or self._attributes.namespace) if form.namespaced else ""
+        if form.namespaced and not namespace:
+            raise _Misconfigured(
+                "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
+            )
+        if reference.namespace and not form.namespaced:
+            raise _Misconfigured("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
+        found: Sequence[UntypedObject]
+        if reference.name:
+            found = await self._named(form.stored, namespace, reference.name)
+        else:
+            labels = selector_from(reference.selector)
+            found = (await self._objects.list(form.stored, namespace, labels=labels)).items
+        if not found and reference.parameterNotFoundAction == "Deny":
+            raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
+        return found if form.stored.is_built_in else await self._objects.converted(found, form)
+
+    async def _named(self, kind: Kind, namespace: str, name: str) -> list[UntypedObject]:
+        if len(self._attributes.reliant.premises) < _PREMISES_MAX:
+            found = await self._attributes.lookup(kind, name, namespace)
+            return [] if found is None else [found]
+        try:
+            return [await self._objects.get(kind, namespace, name)]
+        except (BadRequest, NotFound):
+            return []
+
+    def _note(self, policy: Policy, binding: Binding, verdict: Verdict) -> None:
+        actions = binding.spec.validationActions
+        for failure in verdict.failures:
+            if failure.is_error and policy.ignores_errors:
+                continue
+            if "Deny" in actions:
+                self._deny(policy, binding, failure)
+            if "Warn" in actions and len(self._warnings) < _REPORTED_MAX:
+                self._warnings[f"Validation failed for {_named(policy, binding)}: {failure.message}"] = None
+            if "Audit" in actions and len(self._audited) < _REPORTED_MAX:
+                self._audited.append(
+                    {
+                        "message": failure.message,
+                        "policy": policy.name,
+                        "binding": binding.name,
+                        "expressionIndex": failure.index_,
+                        "validationActions": list(actions),
+                    }
+                )
+        for error in verdict.annotation_errors:
+            self._fail(policy, binding, error)
+
+    def _fail(self, policy: Policy, binding: Binding | None, why: str) -> None:
+        """Applies the failure policy to an error that denies whatever the binding's actions are."""
+        if not policy.ignores_errors:
+            self._deny(policy, binding, Failure(why))
+
+    def _deny(self, policy: Policy, binding: Binding | None, failure: Failure) -> None:
+        if self._denial is None:
+            self._denial = failure._replace(
+                message=f"{_named(policy, binding)} denied request: {failure.message}"
+            )
+
+    def finish(self) -> None:
+        """Reports the failures. Raises: the ApiError of the first denial."""
+        attributes = self._attributes
+        denial = self._denial
+        for warning in self._warnings:
+            attributes.warn(warning)
+        if self._audited:
+            attributes.annotate(_FAILURES_KEY, json.dumps(self._audited, separators=(",", ":")))
+        if denial is not None:
+            refusal = attributes.forbidden(denial.message)
+            causes = [Violation("", denial.message, "")]
+            error = _ERRORS.get(denial.reason, Invalid)
+            raise error(refusal.message, kind=refusal.kind, name=refusal.name, violations=causes)
+
+
+def _named(policy: Policy, binding: Binding | None) -> str:
+    name = f"ValidatingAdmissionPolicy '{policy.name}'"
+    return name if binding is None else f"{name} with binding '{binding.name}'"

@@ -1,0 +1,204 @@
+"""Allocates cluster IPs to Services.
+
+An allocated address is an IPAddress object. It is created and deleted in the transaction that writes the
+Service.
+"""
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from ipaddress import ip_address
+from itertools import islice
+
+from orchestra.base.errors import Invalid, Violation, forbidden, invalid
+from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.network import cluster_ips as rules
+from orchestra.objects.network.ranges import (
+    KUBERNETES,
+    ClusterRanges,
+    Network,
+    joined,
+    ranges_of,
+    service_networks,
+)
+from orchestra.objects.strategies.ip_address import parent_text
+from orchestra.objects.validation.addresses import family_of
+from orchestra.objects.validation.service_addresses import HEADLESS, address_path
+from orchestra.objects.validation.violations import Findings
+from orchestra.pb import core, networking
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
+from orchestra.store.objects.encoding import Decoder, stored
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.reservations import NO_CLAIMS, Claim, Claims
+
+# This many random addresses are tried before all allocated ones are read. In a range that is 80 % full, one
+# allocation in a thousand has to read them.
+PROBES = 32
+# After that read, the address is chosen among this many free ones, so that concurrent writers choose
+# different ones.
+_CHOICES = 256
+_OUTSIDE = "the provided network does not match the current range"
+_PREFIX = IP_ADDRESS.prefix.encode()
+
+
+async def service_cidrs(store: GuardedStore, decoder: Decoder) -> dict[str, networking.ServiceCIDR]:
+    """All ServiceCIDRs by name."""
+    prefix = SERVICE_CIDR.prefix.encode()
+    found = await store.range(Range(prefix, prefix_end(prefix)))
+    return {each.metadata.name: each for each in (decoder.decode(SERVICE_CIDR, kv) for kv in found.kvs)}
+
+
+def _key(address: str) -> bytes:
+    return _PREFIX + address.encode()
+
+
+def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
+    return (
+        spec.clusterIP,
+        spec.clusterIPs[:],
+        spec.ipFamilies[:],
+        spec.ipFamilyPolicy,
+        spec.type == "ExternalName",
+    )
+
+
+class ClusterIps:
+    """Chooses the cluster IPs of Services, and makes the claims for their IPAddress objects.
+
+    It allocates nothing until the cluster has its ranges. `prepared` gives a new object its identity.
+    """
+
+    def __init__(
+        self,
+        store: GuardedStore,
+        decoder: Decoder,
+        rng: random.Random,
+        prepared: Callable[[UntypedObject], UntypedObject],
+    ) -> None:
+        self._store = store
+        self._decoder = decoder
+        self._rng = rng
+        self._prepared = prepared
+
+    async def plan(self, new: core.Service, old: core.Service | None, *, strict: bool = False) -> Claims:
+        """Sets the IP families and addresses of `new` (a private copy); returns what to commit with it.
+
+        With `strict`, it refuses an address outside of the service ranges, as Kubernetes does.
+        Raises: Invalid; Forbidden when all addresses are taken.
+        """
+        if old is not None and _asked(new.spec) == _asked(old.spec):
+            return NO_CLAIMS
+        held = rules.addresses_of(old)
+        taken = []
+        if new.spec.type != "ExternalName" and KUBERNETES in (
+            cidrs := await service_cidrs(self._store, self._decoder)
+        ):
+            ranges = ranges_of(cidrs[KUBERNETES])
+            networks = service_networks(cidrs.values())
+            found = Findings()
+            rules.set_families(found, new, networks)
+            for index, address in enumerate(rules.addresses_of(new)):
+                if address in held:
+                    continue
+                hint = f"leave it out, or use an address of {joined(networks)}"
+                if why := rules.refusal(new, address, ranges):
+                    found.invalid(address_path(index), address, f"{why}: {hint}")
+                elif strict and not any(ip_address(address) in each for each in networks):
+                    why = f"failed to allocate IP {address}: {_OUTSIDE}: {hint}"
+                    found.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
+            if found.violations:
+                raise invalid(SERVICE.kind, new.metadata.name, found.violations)
+            taken = await self._fill(new, held, ranges, networks)
+        kept = rules.addresses_of(new)
+        return Claims(taken, await self.release(new, (each for each in held if each not in kept)))
+
+    async def repair(self, service: core.Service) -> Claims:
+        """Does what `plan` does, for a Service that was stored without it.
+
+        An address that the Service cannot keep is replaced.
+        """
+        cidrs = await service_cidrs(self._store, self._decoder)
+        spec = service.spec
+        if KUBERNETES not in cidrs or spec.type == "ExternalName":
+            return NO_CLAIMS
+        ranges = ranges_of(cidrs[KUBERNETES])
+        networks = service_networks(cidrs.values())
+        held = []
+        kept = []
+        for address in rules.addresses_of(service):
+            kv = await self._store.get(_key(address))
+            if kv is not None and self._is_held(kv, service):
+                held.append(address)
+            if address in held or (kv is None and not rules.refusal(service, address, ranges)):
+                kept.append(address)
+        if spec.clusterIP != HEADLESS:
+            spec.ClearField("clusterIP")
+            spec.clusterIPs[:] = kept
+        # No user is there to correct a stored Service, so it gets the families that the cluster has.
+        rules.set_families(Findings(), service, networks)
+        return Claims(await self._fill(service, held, ranges, networks))
+
+    async def release(self, service: core.Service, addresses: Iterable[str]) -> list[Op]:
+        """The operations that free those of the addresses that are recorded as the Service's."""
+        found = [await self._store.get(_key(address)) for address in addresses]
+        return [
+            Txn([Compare(kv.key, Target.CREATE, Result.EQUAL, kv.create_revision)], [DeleteRange(kv.key)])
+            for kv in found
+            if kv is not None and self._is_held(kv, service)
+        ]
+
+    def _is_held(self, kv: KeyValue, service: core.Service) -> bool:
+        holder = rules.holder_of(self._decoder.decode(IP_ADDRESS, kv))
+        return holder == (service.metadata.namespace, service.metadata.name)
+
+    async def _fill(
+        self, service: core.Service, held: Sequence[str], ranges: ClusterRanges, networks: Sequence[Network]
+    ) -> list[Claim]:
+        """Gives the Service an address of each of its families, and claims those that it does not hold."""
+        spec = service.spec
+        claims = list[Claim]()
+        if spec.clusterIP == HEADLESS:
+            spec.clusterIPs[:] = [HEADLESS]
+            return claims
+        named = {family_of(address): address for address in rules.addresses_of(service)}
+        del spec.clusterIPs[:]
+        for index, family in enumerate(spec.ipFamilies):
+            fitting = [each for each in networks if f"IPv{each.version}" == family]
+            address = named.get(family) or await self._free(service, fitting, str(ranges.api_address))
+            spec.clusterIPs.append(address)
+            if address not in held:
+                record = stored(self._prepared(rules.record_of(service, address)))
+                refused = partial(self._refused, service, index) if family in named else None
+                claims.append(Claim(_key(address), record, refused))
+        spec.clusterIP = spec.clusterIPs[0]
+        return claims
+
+    async def _free(self, service: core.Service, networks: Sequence[Network], reserved: str) -> str:
+        """Returns an address that seems to be free. The transaction finds out whether it really is."""
+        for network in self._rng.choices(networks, [each.num_addresses for each in networks], k=PROBES):
+            band = rules.bands(network)[0]
+            address = str(network[self._rng.randrange(band.start, band.stop)])
+            found = await self._store.range(Range(_key(address), count_only=True, serializable=True))
+            if not found.count and address != reserved:
+                return address
+        found = await self._store.range(Range(_PREFIX, prefix_end(_PREFIX), keys_only=True))
+        taken = {_key(reserved), *(kv.key for kv in found.kvs)}
+        for which in (0, 1):
+            addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[which])
+            if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
+                return self._rng.choice(free)
+        name = service.metadata.name
+        raise forbidden(
+            SERVICE.resource,
+            name,
+            f"no cluster IP of {joined(networks)} is free: "
+            "delete a Service, or create a ServiceCIDR with another range",
+        )
+
+    def _refused(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
+        record = self._decoder.decode(IP_ADDRESS, kv)
+        address = record.metadata.name
+        holder = parent_text(record)
+        why = f'Invalid value: "{address}": provided IP is already allocated (by {holder})'
+        return invalid(SERVICE.kind, service.metadata.name, [Violation(address_path(index), why)])

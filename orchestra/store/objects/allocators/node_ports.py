@@ -1,0 +1,114 @@
+"""Allocates node ports to Services.
+
+An allocated port is a key, `/registry/ranges/nodeports/<port>`, whose value names the Service. It is created
+and deleted in the transaction that writes the Service.
+"""
+
+import random
+from functools import partial
+
+from orchestra.base.errors import Invalid, TooManyRequests, Violation, invalid
+from orchestra.objects.strategies.service import allocates_node_ports
+from orchestra.objects.validation.services import has_health_check
+from orchestra.pb import core
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.reservations import Claim, Claims
+
+NODE_PORT_FIRST = 30_000
+NODE_PORT_LAST = 32_767
+# Ports below are allocated only if a Service names one, or all others are taken. Source: Kubernetes KEP-3668.
+DYNAMIC_FIRST = 30_086
+
+PREFIX = b"/registry/ranges/nodeports/"
+_WITH_NODE_PORTS = ("NodePort", "LoadBalancer")
+
+
+def port_key(port: int) -> bytes:
+    """The key that holds a node port."""
+    return PREFIX + b"%d" % port
+
+
+def _named(service: core.Service | None) -> dict[int, str]:
+    """The node ports in a Service, each with its first field. Protocols may share a port."""
+    if service is None or service.spec.type not in _WITH_NODE_PORTS:
+        return {}
+    found: dict[int, str] = {}
+    for index, port in enumerate(service.spec.ports):
+        found.setdefault(port.nodePort, f"spec.ports[{index}].nodePort")
+    if has_health_check(service.spec):
+        found.setdefault(service.spec.healthCheckNodePort, "spec.healthCheckNodePort")
+    found.pop(0, None)
+    return found
+
+
+def _owner(service: core.Service) -> bytes:
+    return f"{service.metadata.namespace}/{service.metadata.name}".encode()
+
+
+def release(old: core.Service, new: core.Service | None = None) -> list[Op]:
+    """The operations that release the ports that `new` does not keep."""
+    ops: list[Op] = []
+    for port in sorted(_named(old).keys() - _named(new).keys()):
+        delete = DeleteRange(port_key(port))
+        # Version 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
+        is_own = Compare(delete.key, Target.VALUE, Result.EQUAL, _owner(old))
+        ops.append(Txn([is_own], [delete]) if port == old.spec.healthCheckNodePort else delete)
+    return ops
+
+
+class NodePorts:
+    """Allocates node ports."""
+
+    def __init__(self, store: GuardedStore, rng: random.Random) -> None:
+        self._store = store
+        self._rng = rng
+
+    async def plan(self, new: core.Service, old: core.Service | None) -> Claims:
+        """Sets the missing node ports of `new` (a private copy); returns what to commit with it.
+
+        Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
+        """
+        spec = new.spec
+        held = _named(old)
+        named = _named(new)
+        claims = []
+        for number, path in named.items():
+            if number in held:
+                continue
+            if not NODE_PORT_FIRST <= number <= NODE_PORT_LAST:
+                valid = f"The range of valid ports is {NODE_PORT_FIRST}-{NODE_PORT_LAST}"
+                raise _refused(new, path, number, f"provided port is not in the valid range. {valid}")
+            claims.append(Claim(port_key(number), _owner(new), partial(_taken, new, path, number)))
+        lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
+        lacks_check = has_health_check(spec) and not spec.healthCheckNodePort
+        if lacking or lacks_check:
+            free = await self._free(len(lacking) + lacks_check, {*held, *named})
+            claims += [Claim(port_key(number), _owner(new)) for number in free]
+            if lacks_check:
+                spec.healthCheckNodePort = free.pop()
+            for port, number in zip(lacking, free, strict=True):
+                port.nodePort = number
+        return Claims(claims, () if old is None else release(old, new))
+
+    async def _free(self, count: int, own: set[int]) -> list[int]:
+        found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
+        taken = own | {int(kv.key[len(PREFIX) :]) for kv in found.kvs}
+        for first in (DYNAMIC_FIRST, NODE_PORT_FIRST):
+            free = [port for port in range(first, NODE_PORT_LAST + 1) if port not in taken]
+            if len(free) >= count:
+                return self._rng.sample(free, count)
+        raise TooManyRequests(
+            f"no node port of {NODE_PORT_FIRST}-{NODE_PORT_LAST} is free: delete a Service of type "
+            "NodePort first"
+        )
+
+
+def _taken(service: core.Service, path: str, port: int, kv: KeyValue) -> Invalid:
+    owner = kv.value.decode(errors="replace")
+    return _refused(service, path, port, f"provided port is already allocated (by service {owner})")
+
+
+def _refused(service: core.Service, path: str, port: int, why: str) -> Invalid:
+    return invalid("Service", service.metadata.name, [Violation(path, f"Invalid value: {port}: {why}")])

@@ -1,0 +1,282 @@
+"""Lists objects, filtered by selectors, in pages of one revision."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import Any
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
+from orchestra.base.records import dataclass
+from orchestra.objects.kinds import POD, Kind, UntypedObject
+from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
+from orchestra.store.objects.encoding import Decoder, encoded, with_revision
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.lists.continue_tokens import NEWEST, TOKEN_SECONDS, Position, read_token
+from orchestra.store.objects.lists.filters import Filter, Sieve
+from orchestra.store.objects.lists.node_index import NODE_FIELD, NodeIndex
+
+__all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
+
+# A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
+CHUNK_KEYS = 500
+_CHUNK_KEYS_MAX = 16_000
+# So many objects are decoded in one step.
+_STEP_OBJECTS = 100
+READ_TRIES = 4
+# How long a read waits for a revision that the store has not reached, and how often it looks.
+FUTURE_SECONDS = 3.0
+_FUTURE_LOOKS = 12
+# Written, empty, only to give the store a new revision.
+_REVISION_KEY = b"/orchestra/revision"
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """One page of a list. Items are shared: copy one before changing it.
+
+    continue_: the token for the next page, "" on the last one.
+    remaining: how many items follow; None if selectors make that unknown, and on the last page.
+    """
+
+    items: list[UntypedObject]
+    revision: int
+    continue_: str = ""
+    remaining: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class EncodedPage:
+    """A Page of encoded objects, with their resourceVersion."""
+
+    items: Sequence[bytes]
+    revision: int
+    continue_: str = ""
+    remaining: int | None = None
+
+
+class Encoded(Sequence[bytes]):
+    """Stored objects, each encoded when it is read: a list holds no copies while a slow client takes it."""
+
+    def __init__(self, kind: Kind, kvs: Sequence[KeyValue]) -> None:
+        self._kind = kind
+        self._kvs = kvs
+
+    def __len__(self) -> int:
+        return len(self._kvs)
+
+    def __getitem__(self, at: Any) -> Any:
+        return (
+            Encoded(self._kind, self._kvs[at])
+            if isinstance(at, slice)
+            else encoded(self._kind, self._kvs[at])
+        )
+
+    def __iter__(self) -> Iterator[bytes]:
+        kind = self._kind
+        return (with_revision(kind, kv.key, kv.value, kv.mod_revision) for kv in self._kvs)
+
+
+def longest(items: Sequence[bytes]) -> int:
+    """The length of the longest of some encoded objects. It encodes none that is still in its stored form."""
+    if isinstance(items, Encoded):
+        return max((len(kv.value) for kv in items._kvs), default=0)
+    return max(map(len, items), default=0)
+
+
+@dataclass(frozen=True, slots=True)
+class RawPage:
+    """A page of stored keys."""
+
+    kvs: list[KeyValue]
+    revision: int
+    continue_: str
+    remaining: int | None
+
+
+class Lister:
+    """Reads pages, for ObjectStore."""
+
+    def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
+        self._store = store
+        self._decoder = decoder
+        self._moved_on_at = 0
+
+    async def page(
+        self,
+        wanted: Filter,
+        limit: int = 0,
+        continue_: str = "",
+        after: bytes | None = None,
+        *,
+        revision: int = 0,
+        exact: bool = False,
+        now: int = 0,
+    ) -> RawPage:
+        """At most `limit` objects (0: all).
+
+        continue_: continues a list at its revision. after: starts after this key, at the newest revision.
+        revision: the page is not older than this one, or with `exact` of this one.
+        now: the wall clock's seconds, if tokens are to expire by their age.
+        Raises: BadRequest for an invalid token; Expired when the revision is compacted; what `reach` raises.
+        """
+        if limit < 0:
+            raise BadRequest(f"limit must not be negative: {limit}")
+        wanted.check()
+        prefix, _ = wanted.keys()
+        if continue_:
+            if revision:
+                raise BadRequest("specifying resource version is not allowed when using continue")
+            return await self._continue(wanted, read_token(continue_, prefix), limit, now)
+        await reach(self._store, revision)
+        start = prefix if after is None else after + b"\0"
+        if not (exact and revision):
+            return await self._read_newest(wanted, Position(prefix, start, NEWEST, now), limit)
+        try:
+            return await self._read(wanted, Position(prefix, start, revision, now), limit)
+        except Expired as error:
+            raise Expired("The resourceVersion for the provided list is too old.") from error
+
+    async def current(self, wanted: Filter) -> tuple[list[UntypedObject], Compare]:
+        """All objects, and a comparison that holds until one is created or changed."""
+        page = await self.page(wanted)
+        return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
+
+    async def _continue(self, wanted: Filter, at: Position, limit: int, now: int) -> RawPage:
+        if at.revision == NEWEST:
+            return await self._read_newest(wanted, replace(at, began=now), limit)
+        if at.is_aged(now) and await self._has_moved_on(at.revision, now):
+            raise at.expired()
+        try:
+            return await self._read(wanted, at, limit)
+        except Expired as error:
+            raise at.expired() from error
+
+    async def _has_moved_on(self, revision: int, now: int) -> bool:
+        """Whether the store is past the revision of an aged token; writes one empty key if nothing else did.
+
+        A client that is told that its revision has expired relies on getting a newer one. Kubernetes keeps
+        that promise by writing a key every five minutes. Here only such a client causes the write, and no
+        more often.
+        """
+        if await newest_revision(self._store) > revision:
+            return True
+        if now - self._moved_on_at < TOKEN_SECONDS:
+            return False
+        self._moved_on_at = now
+        try:
+            return (await self._store.commit((), [Put(_REVISION_KEY, b"")])).succeeded
+        except Unavailable:
+            # The store takes no writes now. It still has the token's revision, so the list can go on.
+            return False
+
+    async def _read_newest(self, wanted: Filter, at: Position, limit: int) -> RawPage:
+        """Reads at the newest revision; again at a newer one if it is compacted while a long list is read."""
+        for _ in range(READ_TRIES - 1):
+            try:
+                return await self._read(wanted, at, limit)
+            except Expired:
+                continue
+        return await self._read(wanted, at, limit)
+
+    async def _read(self, wanted: Filter, at: Position, limit: int) -> RawPage:
+        """Reads a page in chunks, an unlimited list at once: a local store returns references, not copies."""
+        if (page := await self._read_node(wanted, at, limit)) is not None:
+            return page
+        taken: list[KeyValue] = []
+        start = at.start
+        end = wanted.keys()[1]
+        revision = max(at.revision, 0)
+        sieve = Sieve(wanted, self._decoder)
+        size = CHUNK_KEYS
+        while True:
+            keys = min(CHUNK_KEYS, limit - len(taken)) if wanted.everything else size
+            result = await self._store.range(Range(start, end, limit=keys if limit else 0, revision=revision))
+            revision = revision or result.revision
+            if wanted.everything:
+                taken.extend(result.kvs)
+            elif wanted.refine is None:
+                taken += await sieve.all_selected(result.kvs, max(0, limit - len(taken)))
+            else:
+                taken += await wanted.refine(await sieve.all_selected(result.kvs))
+            if limit and len(taken) >= limit:
+                return self._cut(wanted, taken[:limit], result, replace(at, revision=revision))
+            if len(result.kvs) == result.count:
+                return RawPage(taken, revision, "", None)
+            is_first = start == at.start and at.revision == NEWEST
+            if (
+                is_first
+                and not wanted.everything
+                and wanted.refine is None
+                and len(taken) * 100 < len(result.kvs)
+            ):
+                # So few match that it reads all keys at once, since each read waits for the leader.
+                taken = []
+                revision = 0
+                size = 0
+                continue
+            start = result.kvs[-1].key + b"\0"
+            if wanted.refine is None:
+                size = min(4 * size, _CHUNK_KEYS_MAX)
+
+    @cached_property
+    def _by_node(self) -> NodeIndex:
+        return NodeIndex(self._store)
+
+    async def _read_node(self, wanted: Filter, at: Position, limit: int) -> RawPage | None:
+        """Reads the newest pods of one node by their index. None for any other list, or several pages."""
+        is_wide = wanted.kind is POD and at.revision == NEWEST and not wanted.scope and wanted.refine is None
+        if not is_wide or not (node := wanted.exact(NODE_FIELD)):
+            return None
+        found = await self._by_node.keys_on(node)
+        if found is None or len(found[0]) > min(limit or CHUNK_KEYS, CHUNK_KEYS):
+            return None
+        keys, revision = found
+        kvs = await self._store.get_all([key for key in keys if key >= at.start], revision)
+        return RawPage(await Sieve(wanted, self._decoder).all_selected(kvs), revision, "", None)
+
+    @staticmethod
+    def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:
+        """A full page, with a continue token unless the range ends with it."""
+        last = taken[-1].key
+        if len(result.kvs) == result.count and result.kvs[-1].key == last:
+            return RawPage(taken, at.revision, "", None)
+        remaining = result.count - len(result.kvs) if wanted.everything else None
+        return RawPage(taken, at.revision, replace(at, start=last + b"\0").token(), remaining)
+
+    async def decoded(self, kind: Kind, kvs: Sequence[KeyValue]) -> list[UntypedObject]:
+        """Decodes the objects of a page, in chunks between which other tasks run."""
+        decode = self._decoder.decode
+        objects: list[UntypedObject] = []
+        for first in range(0, len(kvs), _STEP_OBJECTS):
+            if first:
+                await yield_if_due(for_response=True)
+            objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
+        return objects
+
+
+async def newest_revision(store: GuardedStore) -> int:
+    """The revision of the newest write that any master has acknowledged."""
+    return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
+
+
+async def reach(store: GuardedStore, revision: int) -> None:
+    """Returns once the store has reached a revision.
+
+    Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes clients list anew.
+    """
+    if revision <= store.unguarded.revision:
+        return
+    for look in range(_FUTURE_LOOKS + 1):
+        if look:
+            await asyncio.sleep(FUTURE_SECONDS / _FUTURE_LOOKS)
+        newest = await newest_revision(store)
+        if revision <= newest:
+            return
+    raise DeadlineExceeded(
+        f"Timeout: Too large resource version: {revision}, current: {newest}",
+        violations=[Violation("", "Too large resource version", "ResourceVersionTooLarge")],
+        retry_after_ms=1000,
+        not_done=True,
+    )

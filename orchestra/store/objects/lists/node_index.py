@@ -1,0 +1,138 @@
+"""An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
+
+A DaemonSet's pods list their own node's, so without it their start would cost nodes times pods.
+"""
+
+import asyncio
+import contextvars
+from functools import lru_cache
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.objects.codec.excerpts import excerpter
+from orchestra.objects.kinds import POD
+from orchestra.pb import core
+from orchestra.store.kv.contract import Compacted
+from orchestra.store.mvcc.model import EventType, KeyValue, Range
+from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore
+from orchestra.store.objects.lists.filters import Filter
+
+log = get_logger("store.objects")
+
+NODE_FIELD: Final = "spec.nodeName"
+# Building the index takes several times as long as a look at all pods. With more than these, no list waits.
+AT_ONCE_PODS: Final = 1000
+_STEP_KEYS: Final = 100
+# Stands for the node of a pod that cannot be decoded, which may be any.
+_DAMAGED: Final = "?"
+
+
+@lru_cache(16_384)
+def _node_in(excerpt: bytes) -> str:
+    return core.Pod.FromString(excerpt).spec.nodeName
+
+
+class NodeIndex:
+    """It is built at its first use, and each later use reads the changes since the last one.
+
+    So it costs nothing while nobody asks. Bound: two entries for each pod.
+    """
+
+    def __init__(self, store: GuardedStore) -> None:
+        self._store = store
+        self._range = Filter(POD).keys()
+        self._cut = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
+        self._lock = asyncio.Lock()
+        self._keys: dict[str, set[bytes]] = {}
+        self._nodes: dict[bytes, str] = {}
+        # It has all changes up to the first revision. After a cancelled call it has some up to the second.
+        self._revision = self._begun = 0
+        self._building: asyncio.Task[None] | None = None
+
+    async def keys_on(self, node: str) -> tuple[list[bytes], int] | None:
+        """The sorted keys of a node's pods, and the revision at which they are so, which is a current one.
+
+        None while the index is being built. Raises: Unavailable, DeadlineExceeded.
+        """
+        if self._building is not None:
+            return None
+        known = self._revision
+        (start, end) = self._range
+        found = await self._store.range(Range(start, b"" if known else end, count_only=True))
+        if found.count > AT_ONCE_PODS:
+            self._building = self._building or asyncio.create_task(
+                self._build(), name="node-index", context=contextvars.Context()
+            )
+            return None
+        async with self._lock:
+            if found.revision < known:
+                # An external etcd was restored from a backup.
+                self._revision = self._begun = 0
+            if not (self._revision and await self._follow(max(found.revision, self._begun))):
+                await self._read_all()
+            return sorted({*self._keys.get(node, ()), *self._keys.get(_DAMAGED, ())}), self._revision
+
+    async def _build(self) -> None:
+        try:
+            async with self._lock:
+                await self._read_all()
+        except ApiError as error:
+            log.warning("cannot index the pods by node: the next list tries again", why=error)
+        finally:
+            self._building = None
+
+    async def _follow(self, revision: int) -> bool:
+        """Reads the changes up to a revision. Returns False if the store no longer has them."""
+        if self._revision >= revision:
+            return True
+        with mapped(), self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch:
+            while self._revision < revision:
+                watch.request_progress()
+                try:
+                    async with asyncio.timeout(TIMEOUT_SECONDS):
+                        batch = await anext(watch)
+                except Compacted:
+                    return False
+                self._begun = max(self._begun, batch.revision)
+                for event in batch.events:
+                    await yield_if_due(for_response=True)
+                    if event.type is EventType.DELETE:
+                        self._remove(event.kv.key)
+                    else:
+                        self._put(event.kv)
+                self._revision = max(self._revision, batch.revision)
+        return True
+
+    async def _read_all(self) -> None:
+        """Compares the index with all pods, and decodes those that have changed."""
+        result = await self._store.range(Range(*self._range))
+        self._begun, gone = result.revision, self._nodes.copy()
+        for first in range(0, len(result.kvs), _STEP_KEYS):
+            await yield_if_due(for_response=self._building is None)
+            for kv in result.kvs[first : first + _STEP_KEYS]:
+                if gone.pop(kv.key, None) is None or kv.mod_revision > self._revision:
+                    self._put(kv)
+        for key in gone:
+            await yield_if_due(for_response=True)
+            self._remove(key)
+        self._revision = result.revision
+
+    def _put(self, kv: KeyValue) -> None:
+        try:
+            node = _node_in(self._cut(kv.value))
+        except DecodeError:
+            node = _DAMAGED
+        self._remove(kv.key)
+        self._nodes[kv.key] = node
+        self._keys.setdefault(node, set()).add(kv.key)
+
+    def _remove(self, key: bytes) -> None:
+        if (node := self._nodes.pop(key, None)) is not None:
+            self._keys[node].remove(key)
+            if not self._keys[node]:
+                del self._keys[node]

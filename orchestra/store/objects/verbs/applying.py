@@ -1,0 +1,188 @@
+"""Client-side and server-side apply as verbs of the store."""
+
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Literal
+
+from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
+from orchestra.base.offloading import LONG_BYTES
+from orchestra.objects.generic import lifecycle
+from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership import recording
+from orchestra.objects.ownership.applies import configuration
+from orchestra.objects.ownership.scales import SCALE
+from orchestra.objects.ownership.scopes import Scope
+from orchestra.objects.patches.values import PATCH_BYTES_MAX, is_longer, json_size
+from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
+from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
+from orchestra.objects.workloads.scale_to_zero_updates import asks_for_none
+from orchestra.store.objects import scaling
+from orchestra.store.objects.admission.contract import weight_of
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE
+from orchestra.store.objects.verbs import patching
+from orchestra.store.objects.verbs.writer import Writer, namespaced_name
+from orchestra.store.objects.writes.commit import modified
+from orchestra.store.objects.writes.operations import Create, Update
+
+Outcome = Literal["created", "configured", "unchanged"]
+
+# A manifest up to this size has too few values for a thread.
+_SHORT_BODY_BYTES = 4 << 10
+
+
+class ApplyingWriter(Writer):
+    """The Writer with two more verbs."""
+
+    async def apply(
+        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[UntypedObject, Outcome]:
+        """Creates the object, or merges the changes since the last apply into the stored one.
+
+        Raises: BadRequest, Invalid, Conflict, and what create() raises.
+        """
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        if not name:
+            raise BadRequest("apply needs metadata.name: a generateName works with create only")
+        how = self._in_version(kind, how, obj)
+        size = weight_of(obj)
+        old = None
+        manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
+
+        def make(found: UntypedObject, how: WriteOptions) -> UntypedObject | None:
+            nonlocal old
+            old = found
+            new = patching.merged(kind, found, manifest, how.view)
+            if new is not None and obj.metadata.resourceVersion:
+                new.metadata.resourceVersion = obj.metadata.resourceVersion
+            return new
+
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how, size=size)
+            except NotFound:
+                with suppress(AlreadyExists):
+                    first = await self._pure(kind, how, size, partial(patching.first_applied, obj, manifest))
+                    return await self.create(first, dry_run=dry_run, how=how), "created"
+                continue
+            if new.metadata.HasField("deletionTimestamp"):
+                how.warn(f'{kind.singular} "{name}" is being deleted: apply it again when it is gone')
+            return new, "unchanged" if new == old else "configured"
+        raise modified(kind, name)
+
+    async def server_apply(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        body: Any,
+        *,
+        force: bool,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions,
+    ) -> tuple[UntypedObject, bool]:
+        """Makes `how.manager` the owner of the fields of a manifest.
+
+        Returns the object, and whether it is new.
+        body: in the form of `how.view`, or without one in any form of the kind; a Scale for "scale".
+        force: takes fields from other managers.
+        Raises: Conflict, with a violation for each field that others own; BadRequest; Invalid; NotFound.
+        """
+        if not how.manager:
+            raise BadRequest("a server-side apply needs the name of a field manager")
+        api_version = str(body.get("apiVersion")) if isinstance(body, dict) else ""
+        if how.view is None:
+            how = self._in_version(kind, replace(how, view=self._managers.form(kind, api_version)))
+        if subresource == "scale":
+            scaling.check_scalable(how.view or kind, name)
+        elif kind.is_built_in:
+            lifecycle.check_has(kind, subresource, name)
+        scope = self._managers.scope(kind, subresource, how)
+        size = LONG_BYTES + 1 if is_longer(body, _SHORT_BODY_BYTES) else 0
+
+        def read() -> dict[str, Any]:
+            if not kind.is_built_in:
+                json_size(body, PATCH_BYTES_MAX)
+            return configuration(SCALE if subresource == "scale" else scope.form, body)
+
+        config = await self._pure(kind, how, size, read)
+
+        def changed(scope: Scope, how: WriteOptions, old: UntypedObject) -> tuple[UntypedObject, bytes]:
+            new, managers = _applied(scope, old, config, force, how.view)
+            _check_place(kind, new, namespace, name)
+            return new, managers
+
+        async def change(old: UntypedObject) -> Update | None:
+            if not kind.is_built_in:
+                return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
+            larger = max(size, weight_of(old))
+            new, managers = await self._pure(kind, how, larger, partial(changed, scope, how, old))
+            return Update(kind, new, old, subresource, dry_run, how, managers=managers)
+
+        async def create() -> Create:
+            first = partial(_applied, scope, None, config, force, how.view)
+            new, managers = await self._pure(kind, how, size, first)
+            if new.metadata.uid:
+                raise Conflict(
+                    f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '
+                    f"object specified uid {new.metadata.uid}, and no existing object was found",
+                    kind=kind.resource,
+                    name=name,
+                )
+            _check_place(kind, new, namespace, name)
+            # As in Kubernetes, an apply creates its object whatever version it names.
+            new.metadata.ClearField("resourceVersion")
+            made = Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
+            return made if kind.is_built_in else await self._custom.writer.create(made)
+
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                return (await self._retrier.run(kind, namespace, name, change)).obj, False
+            except NotFound as error:
+                if subresource or (error.kind, error.name) != (kind.resource, name):
+                    raise
+            with suppress(AlreadyExists):
+                return await self._retrier.create(create), True
+        raise modified(kind, name)
+
+
+def _applied(
+    scope: Scope, old: UntypedObject | None, config: dict[str, Any], force: bool, view: Resource | None
+) -> tuple[UntypedObject, bytes]:
+    if scope.subresource != "scale":
+        new, managers = recording.applied(scope, old, config, force=force)
+        if view is not None:
+            view.check_applied(new, config, scope.subresource)
+        if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
+            new.metadata.annotations[ASLEEP] = STAYS_DOWN
+        return new, managers
+    scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
+    new = scaling.scaled(old, scale, None, view)
+    new.metadata.name = scale.metadata.name
+    new.metadata.namespace = scale.metadata.namespace
+    return new, managers
+
+
+def _check_place(kind: Kind, obj: UntypedObject, namespace: str, name: str) -> None:
+    """Gives the object the request's namespace. Raises: BadRequest if it names another place."""
+    metadata = obj.metadata
+    if not kind.namespaced:
+        metadata.ClearField("namespace")
+    elif metadata.namespace in ("", namespace):
+        metadata.namespace = namespace
+    else:
+        raise BadRequest(
+            "the namespace of the provided object does not match the namespace sent on the request"
+        )
+    if not metadata.name:
+        raise BadRequest(
+            f"the name of the object ({name} based on URL) was undeterminable: name must be provided"
+        )
+    if metadata.name != name:
+        raise BadRequest(
+            f"the name of the object ({metadata.name}) does not match the name on the URL ({name})"
+        )

@@ -1,0 +1,82 @@
+"""Checks of delete requests, and deletion of collections."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import BadRequest, NotFound, Unavailable
+from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.pb import meta
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Result, Target
+from orchestra.store.objects.encoding import Decoder, UnreadableObject, name_only
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.writes.commit import modified
+
+COLLECTION_PAGE = 500
+COLLECTION_AT_ONCE = 64
+
+
+def is_dry_run(options: meta.DeleteOptions | None) -> bool:
+    """Whether this is a dry run. Raises: BadRequest for a dryRun value other than "All"."""
+    values = list(options.dryRun) if options is not None else []
+    for value in values:
+        if value != "All":
+            raise BadRequest(f'dryRun: Unsupported value: "{value}": supported values: "All"')
+    return bool(values)
+
+
+async def delete_matching(
+    lister: Lister,
+    wanted: Filter,
+    delete: Callable[[str, str], Awaitable[object]],
+    deleted: Callable[[UntypedObject], None] | None,
+) -> int:
+    """Deletes every matching object by its namespace and name; returns how many it deleted.
+
+    Bound: holds COLLECTION_PAGE objects, deletes COLLECTION_AT_ONCE at once.
+    Raises: the first error of `delete`, after the deletions that run beside it have ended.
+    """
+
+    async def delete_one(obj: UntypedObject) -> None:
+        await yield_if_due()
+        await delete(obj.metadata.namespace, obj.metadata.name)
+
+    count = 0
+    after = None
+    try:
+        while True:
+            page = await lister.page(wanted, COLLECTION_PAGE, after=after)
+            objects = await lister.decoded(wanted.kind, page.kvs)
+            for first in range(0, len(objects), COLLECTION_AT_ONCE):
+                batch = objects[first : first + COLLECTION_AT_ONCE]
+                calls = map(delete_one, batch)
+                for obj, outcome in zip(
+                    batch, await asyncio.gather(*calls, return_exceptions=True), strict=True
+                ):
+                    if isinstance(outcome, NotFound):
+                        continue
+                    if isinstance(outcome, BaseException):
+                        raise outcome
+                    count += 1
+                    if deleted is not None:
+                        deleted(obj)
+            if not page.continue_:
+                return count
+            after = page.kvs[-1].key
+    except Unavailable as error:
+        # Objects before the failed one are deleted.
+        error.not_done = False
+        raise
+
+
+async def remove_unreadable(store: GuardedStore, kind: Kind, kv: KeyValue) -> UntypedObject:
+    """Deletes a key that holds no object, and returns an object with only its name. Raises: Conflict."""
+    obj = name_only(kind, kv.key)
+    try:
+        Decoder().decode(kind, kv)
+    except UnreadableObject:
+        unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
+        if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
+            return obj
+    raise modified(kind, obj.metadata.name)

@@ -1,0 +1,162 @@
+"""Eviction: deletes a pod if its disruption budgets allow that.
+
+The pods are counted in the store, since a budget's status may lag. The transaction that deletes the pod also
+writes each budget's status, so of two evictions that have counted the same pods only one succeeds.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, cast
+
+from orchestra.base.clock import Clock
+from orchestra.base.errors import TooManyRequests, Violation
+from orchestra.base.records import dataclass
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, Kind, UntypedObject
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.policies import budgets
+from orchestra.pb import core, meta, policy
+from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.options import WriteOptions
+from orchestra.store.objects.reservations import NO_CLAIMS, Claims, rewriting, unchanged
+from orchestra.store.objects.verbs.deleting import is_dry_run
+from orchestra.store.objects.writes.operations import Delete
+
+if TYPE_CHECKING:
+    from orchestra.objects.custom import Version
+
+RETRY_AFTER_MS = 1000
+_REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
+# The transaction also checks this many of the pods that have to stay: it has room for 128 comparisons.
+WITNESSES_MAX = 96
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """Why a pod is evicted, as its condition DisruptionTarget will say."""
+
+    reason: str
+    message: str
+    # Whether the eviction goes ahead regardless of disruption budgets.
+    overrides_budgets: bool = False
+    # Whether webhooks see a DELETE of the pod in the place of an Eviction.
+    is_delete: bool = False
+
+
+BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
+
+
+class Evictor:
+    """Makes the requests that evict pods."""
+
+    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, kinds: Registry) -> None:
+        self._kinds = kinds
+        self._store = store
+        self._decoder = decoder
+        self._lister = Lister(store, decoder)
+        self._clock = clock
+
+    async def request(
+        self, options: meta.DeleteOptions | None, cause: Cause, how: WriteOptions, pod: core.Pod
+    ) -> Delete:
+        """The delete of a pod, with what it takes from budgets. Raises: TooManyRequests, BadRequest."""
+        request = Delete(POD, copy_of(pod), pod, "eviction", is_dry_run(options), how, options)
+        request.is_reviewed = not cause.is_delete
+        if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
+            budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
+        if budgets.is_protected(pod) and not cause.overrides_budgets:
+            try:
+                request.claims = await self._claims(pod)
+            except TooManyRequests as error:
+                # A caller that means another pod is to hear that, and not to wait for this one's budget.
+                request.prepare(self._clock.wall_ns())
+                if how.strict:
+                    # Kubernetes' clients compare the message, and would repeat the call after a Retry-After.
+                    raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
+                raise
+        return request
+
+    async def _claims(self, pod: core.Pod) -> Claims:
+        found, no_others = await self._lister.current(Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace))
+        claims = NO_CLAIMS
+        for budget in found:
+            if budgets.selected(budget, [pod]):
+                claims += await self._spend(budget, pod)
+        return Claims(claims.taken, unchanged=(no_others, *claims.unchanged[:WITNESSES_MAX]))
+
+    async def _spend(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> Claims:
+        if budget.status.observedGeneration == budget.metadata.generation:
+            # A drain asks again and again. Refusing is always safe, so the status may refuse without a new
+            # count.
+            _check(budget, budget.status, pod)
+        pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
+        counted = pods if budgets.needs_replicas(budget) else ()
+        lookup = await self._controllers(counted)
+        custom = await custom_replicas(counted, self._kinds, self._read)
+        now_ns = self._clock.wall_ns()
+        _check(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
+        leaving = copy_of(pod)
+        leaving.metadata.deletionTimestamp.SetInParent()
+        others = [each for each in pods if each.metadata.uid != pod.metadata.uid]
+        spent = copy_of(budget)
+        spent.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns, custom))
+        staying = [each for each in others if budgets.is_healthy(each)][: spent.status.desiredHealthy]
+        return Claims([rewriting(spent)], unchanged=[unchanged(each) for each in staying])
+
+    async def _controllers(self, pods: Sequence[core.Pod]) -> budgets.Lookup:
+        """Reads the controllers of pods, and their controllers."""
+        found: dict[tuple[Kind, str], UntypedObject | None] = {}
+        waiting: list[UntypedObject] = list(pods)
+        while waiting:
+            obj = waiting.pop()
+            named = budgets.scalable_controller(obj)
+            if named is None or named in found:
+                continue
+            found[named] = await self._read(named[0], obj.metadata.namespace, named[1])
+            if found[named] is not None:
+                waiting.append(found[named])
+        return lambda kind, name: found.get((kind, name))
+
+    async def _read(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+        kv = await self._store.get(kind.key(namespace, name).encode())
+        return kv and self._decoder.decode(kind, kv)
+
+
+async def custom_replicas(
+    pods: Sequence[core.Pod],
+    kinds: Registry,
+    read: Callable[[Kind, str, str], Awaitable[UntypedObject | None]],
+) -> dict[str, int]:
+    """Returns the replicas of the custom objects that control pods and have a scale, by their uids."""
+    named = {
+        (form, pod.metadata.namespace, owner.name): None
+        for pod in pods
+        for owner in pod.metadata.ownerReferences
+        if owner.controller
+        and (form := kinds.named(owner.apiVersion, owner.kind))
+        and form.scalable
+        and not form.stored.is_built_in
+    }
+    found = {}
+    for form, namespace, name in named:
+        if (obj := await read(form.stored, namespace, name)) is not None:
+            # The paths of the stored version need no conversion, so no webhook can hold up an eviction.
+            stored = kinds.named(obj.apiVersion, obj.kind)
+            version = cast("Version", stored if stored and stored.scalable else form)
+            found[obj.metadata.uid] = version.replicas(obj)
+    return found
+
+
+def _check(
+    budget: policy.PodDisruptionBudget, status: policy.PodDisruptionBudgetStatus, pod: core.Pod
+) -> None:
+    if why := budgets.refusal(budget, status, pod):
+        raise TooManyRequests(
+            f"{_REFUSED}: {why}",
+            kind=POD_DISRUPTION_BUDGET.resource,
+            name=budget.metadata.name,
+            violations=[Violation("", f"The disruption {why}", "DisruptionBudget")],
+            retry_after_ms=RETRY_AFTER_MS,
+        )

@@ -1,0 +1,417 @@
+"""The verbs that write. Each makes a request of what it is given, and repeats it through the chain."""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, TypeVar
+
+from orchestra.base.clock import Clock
+from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
+from orchestra.base.offloading import LONG_BYTES, weight
+from orchestra.base.uuids import uuid4_of
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.kinds import EVENT, SERVICE, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.pb import autoscaling, core, meta
+from orchestra.store.objects import admission, scaling
+from orchestra.store.objects.admission.contract import Plugin, has_many_values, run_for, weight_of
+from orchestra.store.objects.admission.lookups import Facts
+from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimits
+from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
+from orchestra.store.objects.admission.reviewing import Reviewing
+from orchestra.store.objects.allocators.cluster_ips import ClusterIps
+from orchestra.store.objects.allocators.node_ports import NodePorts
+from orchestra.store.objects.defined_kinds import DefinedKinds
+from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
+from orchestra.store.objects.extension_client import Remote
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.lists.lister import Filter, Lister
+from orchestra.store.objects.managers import Managers
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.reservations import Claims
+from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
+from orchestra.store.objects.verbs import deleting, patching
+from orchestra.store.objects.verbs.evicting import Evictor
+from orchestra.store.objects.writes.chain import Chain
+from orchestra.store.objects.writes.commit import Committer, modified
+from orchestra.store.objects.writes.operations import (
+    Allocate,
+    Create,
+    Delete,
+    Update,
+)
+
+if TYPE_CHECKING:
+    from orchestra.store.objects.custom.objects import CustomObjects
+
+T = TypeVar("T")
+
+# Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
+Make = Callable[[UntypedObject, WriteOptions], UntypedObject | None]
+
+
+class Writer:
+    """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain.
+
+    A custom object is written in the version `how.view`, or else in its own. All verbs but the deletes return
+    it in that version.
+    """
+
+    kinds: Registry
+    remote: Remote
+    encrypts: Callable[[Kind], bool]
+
+    def __init__(
+        self,
+        store: GuardedStore,
+        decoder: Decoder,
+        clock: Clock,
+        rng: random.Random,
+        plugins: Sequence[Plugin],
+        kinds: Registry,
+        reviewing: Callable[[Facts], Reviewing],
+        defined: DefinedKinds,
+    ) -> None:
+        self.clock = clock
+        self.rng = rng
+        self.decoder = decoder
+        self._guarded_store = store
+        self._lister = Lister(store, decoder)
+        self._facts = Facts(store, decoder)
+        self._cluster_ips = ClusterIps(store, decoder, rng, self._with_identity)
+        self._committer = Committer(store, decoder, clock, rng)
+        self._suffix = partial(lifecycle.random_suffix, rng.choices)
+        built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips, self._suffix)
+        self._managers = Managers(kinds, clock)
+        self.reviewing = reviewing(self._facts)
+        self._chain = Chain(
+            (*built_in, ClusterLimits(store, decoder), *plugins),
+            self._managers,
+            self._facts,
+            self._committer,
+            store,
+            clock,
+            self.reviewing,
+            defined,
+        )
+        self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
+        self._evictor = Evictor(store, decoder, clock, kinds)
+
+    @cached_property
+    def _custom(self) -> "CustomObjects":
+        from orchestra.store.objects.custom.objects import CustomObjects
+
+        return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
+
+    def _in_version(self, kind: Kind, how: WriteOptions, obj: UntypedObject = None) -> WriteOptions:
+        """For a custom kind, the options with a view. Raises: NotFound if it is not defined."""
+        if kind.is_built_in:
+            return how
+        return self._custom.writer.in_version(kind, how, "" if obj is None else obj.apiVersion)
+
+    async def _pure(self, kind: Kind, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
+        """Runs a step that converts nothing, on data of the weight `size` in the version `how.view`."""
+        is_slow = how.view is not None and how.view.is_slow_to_load
+        return await run_for(kind, size > LONG_BYTES or is_slow, step)
+
+    def new_uid(self) -> str:
+        """A fresh uid."""
+        return uuid4_of(self.rng.getrandbits(128))
+
+    def _with_identity(self, obj: UntypedObject) -> UntypedObject:
+        return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
+
+    async def create(
+        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> UntypedObject:
+        """Creates an object, with defaults.
+
+        Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
+        """
+        kind = kind_of(obj)
+        how = self._in_version(kind, how, obj)
+
+        async def request() -> Create:
+            uid = self.new_uid()
+            suffix = self._suffix()
+            if has_many_values(kind):
+                # Parsing a large one has just taken much of this event loop iteration.
+                await asyncio.sleep(0)
+            made = Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
+            return made if kind.is_built_in else await self._custom.writer.create(made)
+
+        return await self._retrier.create(request)
+
+    async def update(
+        self,
+        obj: UntypedObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> UntypedObject:
+        """Replaces an object, or a subresource of it such as "status".
+
+        If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
+        """
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        how = self._in_version(kind, how, obj)
+
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
+            wanted = copy_of(obj)
+            if how.strict:
+                if wanted.metadata.resourceVersion == "0":
+                    wanted.metadata.ClearField("resourceVersion")
+                strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
+                strict.check_version_given(wanted)
+            return wanted
+
+        return await self._rewrite(kind, namespace, name, make, subresource, dry_run, how=how)
+
+    async def put(
+        self,
+        obj: UntypedObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> tuple[UntypedObject, bool]:
+        """update(), which creates a missing object if its kind allows that. Returns also whether it did."""
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                return await self.update(obj, subresource=subresource, dry_run=dry_run, how=how), False
+            except NotFound as error:
+                is_itself = (error.kind, error.name) == (kind.resource, name)
+                if subresource or not is_itself or not strategy_of(kind).update_creates:
+                    raise
+            strict.check_uid(kind, namespace, name, obj.metadata.uid, "")
+            new = copy_of(obj)
+            new.metadata.ClearField("resourceVersion")
+            with suppress(AlreadyExists):
+                return await self.create(new, dry_run=dry_run, how=how), True
+        raise modified(kind, name)
+
+    async def mutate(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        change: Callable[[UntypedObject], bool | None],
+        *,
+        subresource: str = "",
+        uid: str = "",
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> UntypedObject:
+        """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
+
+        Writes nothing if `change` returns False.
+        Raises: Conflict when the object has another uid than `uid`, or after WRITE_TRIES conflicts; Invalid;
+        NotFound.
+        """
+
+        def make(old: UntypedObject, _: WriteOptions) -> UntypedObject | None:
+            lifecycle.check_same_object(kind, old.metadata, uid)
+            new = copy_of(old)
+            return None if change(new) is False else new
+
+        return await self._rewrite(kind, namespace, name, make, subresource, False, how=how)
+
+    async def _rewrite(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        make: Make,
+        subresource: str,
+        dry_run: bool,
+        *,
+        pipelined: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+        size: int = 0,
+    ) -> UntypedObject:
+        async def request(old: UntypedObject) -> Update | None:
+            if not kind.is_built_in:
+                return await self._custom.writer.update(
+                    kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
+                )
+            # Without a size, `make` is a controller's function, which may read caches, or it only copies.
+            is_long = size > 0 and max(size, weight_of(old)) > LONG_BYTES
+            new = await run_for(kind, True, partial(make, old, how)) if is_long else make(old, how)
+            return None if new is None else Update(kind, new, old, subresource, dry_run, how)
+
+        return (await self._retrier.run(kind, namespace, name, request, pipelined=pipelined)).obj
+
+    async def patch(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        patch_type: str,
+        patch: bytes,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> UntypedObject:
+        """Patches an object or a subresource of it, such as "status" or "scale". Returns the whole object.
+
+        patch_type: "merge" (RFC 7386), "json" (RFC 6902) or "strategic".
+        Raises: BadRequest, Invalid (also for unknown fields), NotFound, Conflict when the patch contains a
+        resourceVersion that is not the newest.
+        """
+        how = self._in_version(kind, how)
+        read = partial(patching.read_patch, patch, patch_type)
+        body, repeated = await self._pure(kind, how, weight(patch), read)
+        # A few operations that copy can make an object large.
+        may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
+        size = LONG_BYTES + 1 if may_copy else weight(patch)
+        patched = patching.patched_scale if subresource == "scale" else patching.patched
+
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
+            return patched(kind, old, patch_type, body, how, repeated)
+
+        # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
+        pipelined = (
+            patch_type != "json" and not has_many_values(kind) and not self.encrypts(kind) and not dry_run
+        )
+        return await self._rewrite(
+            kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how, size=size
+        )
+
+    async def update_scale(
+        self,
+        kind: Kind,
+        scale: autoscaling.Scale,
+        current_replicas: int | None = None,
+        dry_run: bool = False,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> autoscaling.Scale:
+        """Sets the replicas of the object named in `scale.metadata`.
+
+        Raises: PreconditionFailed if it has other than `current_replicas`; Conflict; Invalid; NotFound.
+        """
+        namespace, name = namespaced_name(kind, scale)
+        how = self._in_version(kind, how)
+        scaling.check_scalable(how.view or kind, name)
+
+        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
+            lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
+            return scaling.scaled(old, scale, current_replicas, how.view)
+
+        written = await self._rewrite(kind, namespace, name, make, "scale", dry_run, how=how)
+        return scaling.scale_of(written, how.view)
+
+    async def delete(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> tuple[UntypedObject, bool]:
+        """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
+
+        Returns its last state, and whether it is gone.
+        Raises: NotFound, PreconditionFailed, BadRequest, Forbidden (a permanent namespace).
+        """
+        dry_run = deleting.is_dry_run(options)
+
+        async def request(old: UntypedObject) -> Delete:
+            its = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
+            return Delete(kind, copy_of(old), old, "", dry_run, its, options)
+
+        try:
+            written = await self._retrier.run(kind, namespace, name, request)
+        except UnreadableObject:
+            if dry_run or (options is not None and options.HasField("preconditions")):
+                raise
+            kv = await self._retrier.read(kind, namespace, name)
+            return await deleting.remove_unreadable(self._guarded_store, kind, kv), True
+        return written.obj, written.removed
+
+    async def delete_collection(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        labels: Selector | None = None,
+        fields: FieldSelector | None = None,
+        options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+        deleted: Callable[[UntypedObject], None] | None = None,
+    ) -> int:
+        """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching.
+
+        deleted: is called for each, in the order of a list, with the object as it was listed.
+        """
+        delete = partial(self.delete, kind, options=options, how=how)
+        wanted = self._filter(kind, namespace, labels, fields, how.view)
+        return await deleting.delete_matching(self._lister, wanted, delete, deleted)
+
+    def _filter(
+        self,
+        kind: Kind,
+        namespace: str,
+        labels: Selector | None,
+        fields: FieldSelector | None,
+        form: Resource | None,
+    ) -> Filter:
+        """The filter of a list. A version of a custom kind brings its selectable fields."""
+        if form is None or kind.is_built_in:
+            return Filter(kind, namespace, labels, fields)
+        return self._custom.reader.filter(form, namespace, labels, fields)
+
+    async def allocate(
+        self, kind: Kind, namespace: str, name: str, plan: Callable[[UntypedObject], Awaitable[Claims]]
+    ) -> UntypedObject:
+        """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
+
+        async def request(old: UntypedObject) -> Allocate:
+            new = copy_of(old)
+            return Allocate(kind, new, old, "allocation", claims=await plan(new), is_reviewed=True)
+
+        return (await self._retrier.run(kind, namespace, name, request)).obj
+
+    async def repair_cluster_ips(self, namespace: str, name: str) -> UntypedObject:
+        """Gives a stored Service the addresses and IPAddresses that it lacks. Raises: Forbidden, NotFound."""
+        return await self.allocate(SERVICE, namespace, name, self._cluster_ips.repair)
+
+    async def put_events(self, namespace: str, events: Sequence[core.Event]) -> int:
+        """Creates or overwrites the EventRecorder's Events of one namespace in one transaction.
+
+        Only their namespace is checked: the chain would cost more than the write. They must have no
+        resourceVersion. Returns the revision.
+        Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
+        """
+        name = events[0].metadata.name
+        values = {EVENT.key(namespace, each.metadata.name).encode(): stored(each) for each in events}
+        for _ in range(CREATE_TRIES):
+            first = Create(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
+            try:
+                await NamespaceLifecycle(self._facts).mutate(first)
+            except (Forbidden, NotFound):
+                if await self._guarded_store.holds(first.assumed):
+                    raise
+            else:
+                commit = await self._committer.put_new(EVENT, values, first.assumed)
+                if commit.succeeded:
+                    return commit.revision
+            self._facts.forget(first)
+        raise modified(EVENT, name)
+
+
+def namespaced_name(kind: Kind, obj: UntypedObject) -> tuple[str, str]:
+    """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
+    namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
+    return (namespace if kind.namespaced else ""), obj.metadata.name

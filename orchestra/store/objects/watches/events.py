@@ -1,0 +1,185 @@
+"""The store's events as a watch of objects tells them: ADDED, MODIFIED and DELETED, through its selectors."""
+
+from collections import OrderedDict
+from collections.abc import Hashable, Sequence
+from typing import Final, Literal
+
+from orchestra.base.records import dataclass
+from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.store.mvcc.model import Event, EventType, KeyValue
+from orchestra.store.objects.encoding import Decoder, name_only, with_revision
+from orchestra.store.objects.lists.filters import Filter
+
+ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
+
+# A batch ends with the revision that brings it to this weight.
+BATCH_BYTES: Final = 128 * 1024
+# The weight of the events that are kept for the next watcher that asks for them.
+SHARED_BYTES: Final = 1 << 20
+# An event weighs this much more than its stored object.
+EVENT_BYTES: Final = 256
+
+
+class ObjectEvent:
+    """One change of one object. `obj` and `previous` decode on access; encoded() never decodes.
+
+    One instance serves all watchers that are told the change at about the same time.
+    forms: the encodings that doors have made of it, each under a key of the door's choice.
+    """
+
+    __slots__ = (
+        "_decoder",
+        "_encoded",
+        "_key",
+        "_kind",
+        "_previous",
+        "_value",
+        "forms",
+        "revision",
+        "type",
+        "versions",
+    )
+
+    def __init__(
+        self,
+        type_: ChangeType,
+        kind: Kind,
+        decoder: Decoder,
+        key: bytes,
+        value: bytes,
+        revision: int,
+        previous: KeyValue | None,
+    ) -> None:
+        self.type: ChangeType = type_
+        self.revision = revision
+        self.forms: dict[Hashable, bytes] = {}
+        # The event in other versions of a custom kind, by their `serial`.
+        self.versions: dict[int, ObjectEvent] | None = None
+        self._kind = kind
+        self._decoder = decoder
+        self._key = key
+        self._value = value
+        self._previous = previous
+        self._encoded: bytes | None = None
+
+    @property
+    def obj(self) -> UntypedObject:
+        """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
+        # If the object has only left a selector, the cache has its new state under this key and revision.
+        decoder = Decoder() if self.type == "DELETED" else self._decoder
+        return decoder.at(self._kind, self._key, self._value, self.revision)
+
+    @property
+    def previous(self) -> UntypedObject | None:
+        """The object before the change; None if it is new, or its previous revision is compacted."""
+        return None if self._previous is None else self._decoder.decode(self._kind, self._previous)
+
+    @property
+    def weight(self) -> int:
+        """About how many bytes it takes to send the event."""
+        return len(self._value) + EVENT_BYTES
+
+    def encoded(self) -> bytes:
+        """`obj`, encoded."""
+        if self._encoded is None:
+            self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
+        return self._encoded
+
+    def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent":
+        """The event of the same change with another stored object, and without a previous one."""
+        return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
+
+    @property
+    def key(self) -> bytes:
+        """The object's key in the store."""
+        return self._key
+
+    @property
+    def value(self) -> bytes:
+        """`obj` as it is stored."""
+        return self._value
+
+    def __repr__(self) -> str:
+        return f"ObjectEvent({self.type} {self._key.decode()} at {self.revision})"
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectBatch:
+    """The events of one or more whole revisions; a bookmark if there are none.
+
+    revision: where to resume. initial_end: this batch completes the initial state.
+    """
+
+    revision: int
+    events: Sequence[ObjectEvent]
+    initial_end: bool = False
+
+
+def weight_of(change: Event) -> int:
+    """About how many bytes a change holds."""
+    before = change.prev_kv
+    return max(len(change.kv.value), len(before.value) if before else 0) + EVENT_BYTES
+
+
+def is_blind(change: Event) -> bool:
+    """Whether the object had a state before the change that is not known, because it is compacted."""
+    kv = change.kv
+    return change.prev_kv is None and (
+        change.type == EventType.DELETE or kv.create_revision != kv.mod_revision
+    )
+
+
+class Events:
+    """Makes the events of watches."""
+
+    def __init__(self, decoder: Decoder) -> None:
+        self.decoder = decoder
+
+    def existing(self, kind: Kind, kv: KeyValue) -> ObjectEvent:
+        """The event for an object of the initial state."""
+        return self._event("ADDED", kind, kv, kv.value, None)
+
+    def of(self, change: Event, wanted: Filter) -> ObjectEvent | None:
+        """A change through the selectors: ADDED when an object begins to match, DELETED when it stops."""
+        kv = change.kv
+        before = change.prev_kv
+        kind = wanted.kind
+        was = is_blind(change) if before is None else wanted.selects(before, self.decoder)
+        if change.type == EventType.PUT and wanted.selects(kv, self.decoder):
+            return self._event("MODIFIED" if was else "ADDED", kind, kv, kv.value, before)
+        if not was:
+            return None
+        last = name_only(kind, kv.key).SerializeToString() if before is None else before.value
+        return self._event("DELETED", kind, kv, last, before)
+
+    def _event(
+        self, type_: ChangeType, kind: Kind, kv: KeyValue, value: bytes, before: KeyValue | None
+    ) -> ObjectEvent:
+        return ObjectEvent(type_, kind, self.decoder, kv.key, value, kv.mod_revision, before)
+
+
+class SharedEvents(Events):
+    """Gives all who ask for an event the same one, so that it is encoded once. Bound: SHARED_BYTES."""
+
+    def __init__(self, decoder: Decoder) -> None:
+        super().__init__(decoder)
+        self._events: OrderedDict[Hashable, ObjectEvent] = OrderedDict()
+        self._weight = 0
+
+    def _event(
+        self, type_: ChangeType, kind: Kind, kv: KeyValue, value: bytes, before: KeyValue | None
+    ) -> ObjectEvent:
+        name = (kv.key, kv.mod_revision, type_, before is None)
+        event = self._events.get(name)
+        if event is None:
+            event = self._events[name] = super()._event(type_, kind, kv, value, before)
+            self._weight += event.weight
+            # One change is told in at most three ways, however large the object is.
+            while self._weight > SHARED_BYTES and len(self._events) > 3:
+                self._weight -= self._events.popitem(last=False)[1].weight
+        return event
+
+    def clear(self) -> None:
+        """Forgets the events."""
+        self._events.clear()
+        self._weight = 0

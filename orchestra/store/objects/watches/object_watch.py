@@ -1,0 +1,230 @@
+"""Watches of typed objects: the existing ones, then the store's history, then a feed."""
+
+import asyncio
+from collections import deque
+from types import TracebackType
+from typing import Self
+
+from orchestra.base.errors import Expired
+from orchestra.store.kv.contract import Compacted, Watch
+from orchestra.store.mvcc.model import Event, KeyValue, Range
+from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.lists.filters import Filter, Sieve
+from orchestra.store.objects.lists.lister import CHUNK_KEYS, newest_revision, reach
+from orchestra.store.objects.watches.events import BATCH_BYTES, Events, ObjectBatch, ObjectEvent, weight_of
+from orchestra.store.objects.watches.watch_cache import BOOKMARK_EVENTS, Cursor, Feeds
+
+__all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
+
+
+class ObjectWatch:
+    """An open watch of one kind: `async for batch in watch`. Close it when done.
+
+    feeds: serve the watch whenever it is not behind. Without them it always reads the store on its own.
+    Iterating raises: Expired when the next revision is compacted; Unavailable.
+    A read that is cancelled loses nothing.
+    Bound: one batch, and references to the rest of the initial state or of the store's last batch.
+    """
+
+    def __init__(
+        self,
+        store: GuardedStore,
+        decoder: Decoder,
+        wanted: Filter,
+        revision: int,
+        initial: bool | None = None,
+        feeds: Feeds | None = None,
+    ) -> None:
+        wanted.check()
+        self._store = store
+        self._wanted = wanted
+        self._feeds = feeds
+        self._events = Events(decoder) if feeds is None else feeds.events
+        self._initial = revision == 0 if initial is None else initial
+        self._revision = revision if revision or self._initial else store.unguarded.revision
+        self._existing: deque[KeyValue] | None = None
+        # A watch has a cursor or a watch of the store, never both.
+        self._cursor: Cursor | None = None
+        self._watch: Watch | None = None
+        # What is left of the store's last batch, and that batch's revision.
+        self._changes: deque[Event] = deque()
+        self._changes_end = 0
+        self._may_join = True
+        self._behind = False
+        self._progress_requested = False
+        self._skipped = 0
+        self._closed = False
+
+    @property
+    def revision(self) -> int:
+        """The revision for a bookmark: every event up to it has been read. 0 during the initial state."""
+        if self._cursor is not None:
+            return self._cursor.revision
+        return 0 if self._initial else self._revision
+
+    @property
+    def read_revision(self) -> int:
+        """Like `revision`, but it follows the store without bookmarks while there is nothing to read."""
+        return self.revision if self._watch is None or self._changes else self._watch.read_revision
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ObjectBatch:
+        while not self._closed:
+            batch = None
+            cursor = self._cursor
+            if self._behind:
+                await (asyncio.sleep(0) if self._feeds is None else self._feeds.turn())
+                self._behind = False
+            elif cursor is None:
+                batch = await (self._read_existing() if self._initial else self._read_history())
+            elif cursor.dropped:
+                self._revision = cursor.revision
+                self._cursor = None
+                self._may_join = False
+                self._behind = True
+            else:
+                batch = cursor.take()
+                self._behind = cursor.unread > 0
+                if batch is None and not self._behind:
+                    await cursor.changed()
+            if batch is not None:
+                self._progress_requested = False
+                return batch
+        raise StopAsyncIteration
+
+    async def _read_existing(self) -> ObjectBatch | None:
+        wanted = self._wanted
+        kvs = self._existing
+        if kvs is None:
+            await reach(self._store, self._revision)
+            await self._turn()
+            result = await self._store.range(Range(*wanted.keys()))
+            sieve = Sieve(wanted, self._events.decoder)
+            selected = result.kvs if wanted.everything else await sieve.all_selected(result.kvs)
+            self._revision = result.revision
+            self._existing = deque(selected)
+            self._behind = self._feeds is not None
+            return None
+        events = []
+        weight = 0
+        for _ in range(min(CHUNK_KEYS, len(kvs))):
+            events.append(self._events.existing(wanted.kind, kv := kvs.popleft()))
+            if (weight := weight + len(kv.value)) >= BATCH_BYTES:
+                break
+        self._initial = self._behind = bool(kvs)
+        return ObjectBatch(self._revision, events, initial_end=not kvs)
+
+    async def _turn(self) -> None:
+        if self._feeds is not None:
+            await self._feeds.turn()
+
+    async def _read_history(self) -> ObjectBatch | None:
+        if self._changes:
+            return self._next_changes()
+        if self._watch is None:
+            await self._check_not_future()
+        if self._feeds is not None and self._may_join:
+            await self._turn()
+        if self._closed or self._joined():
+            return None
+        if self._watch is None:
+            key, end = self._wanted.keys()
+            self._watch = self._store.unguarded.watch(
+                key, end, start_revision=self._revision + 1, prev_kv=True
+            )
+            if self._progress_requested:
+                self._watch.request_progress()
+        try:
+            with mapped():
+                batch = await anext(self._watch)
+        except Expired as error:
+            oldest = error.__cause__.compact_revision if isinstance(error.__cause__, Compacted) else 0
+            raise Expired(
+                f"too old resource version: {self._revision} ({oldest}): list again, then watch from there"
+            ) from error
+        except StopAsyncIteration:
+            self._closed = True
+            return None
+        self._may_join = True
+        if not batch.events:
+            self._revision = batch.revision
+            return ObjectBatch(batch.revision, [])
+        self._changes.extend(batch.events)
+        self._changes_end = batch.revision
+        return self._next_changes()
+
+    def _joined(self) -> bool:
+        """Goes over to the kind's feed, if that has all events that the watch has not read."""
+        if self._feeds is None or not self._may_join:
+            return False
+        self._cursor = self._feeds.join(self._wanted, self._revision)
+        if self._cursor is None:
+            return False
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+        if self._progress_requested:
+            self._cursor.request_progress()
+        return True
+
+    def _next_changes(self) -> ObjectBatch | None:
+        """The next whole revisions of the store's last batch."""
+        changes = self._changes
+        events = []
+        weight = 0
+        while changes and (weight < BATCH_BYTES or changes[0].kv.mod_revision == self._revision):
+            change = changes.popleft()
+            self._revision = change.kv.mod_revision
+            weight += weight_of(change)
+            if (event := self._events.of(change, self._wanted)) is not None:
+                events.append(event)
+            else:
+                self._skipped += 1
+        self._behind = bool(changes)
+        if not changes:
+            self._revision = self._changes_end
+        if not events and self._skipped < BOOKMARK_EVENTS and (changes or not self._progress_requested):
+            return None
+        self._skipped = 0
+        return ObjectBatch(self._revision, events)
+
+    async def _check_not_future(self) -> None:
+        """Refuses a revision that the store has not reached, for instance after a backup was restored.
+
+        The watch would wait until the store gets there, and miss all events before.
+        """
+        if self._revision <= self._store.unguarded.revision:
+            return
+        newest = await newest_revision(self._store)
+        if self._revision > newest:
+            raise Expired(
+                f"too large resource version: {self._revision}, the newest is {newest}: list again, then "
+                "watch from there"
+            )
+
+    def request_progress(self) -> None:
+        """Requests a batch soon, a bookmark if there are no events."""
+        self._progress_requested = True
+        if (source := self._cursor or self._watch) is not None:
+            source.request_progress()
+
+    def close(self) -> None:
+        """Ends the watch and a waiting iteration. Safe to call twice."""
+        self._closed = True
+        if self._cursor is not None:
+            self._cursor.drop()
+            self._cursor.wake()
+        if self._watch is not None:
+            self._watch.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()

@@ -1,0 +1,89 @@
+"""The watchers of one kind, found by what they select: a change costs nothing for those it cannot concern."""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final, Generic, TypeVar
+
+from orchestra.objects.kinds import Kind
+from orchestra.store.mvcc.keyindex import in_range
+from orchestra.store.mvcc.model import Event, EventType
+from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.lists.filters import Filter
+from orchestra.store.objects.watches.events import is_blind
+
+Audience = TypeVar("Audience")
+# What an object must have to match a filter: one of the four below, and the values.
+Term = tuple[str, ...]
+_NAME: Final = "metadata.name"
+_NODE: Final = "spec.nodeName"
+_LABEL: Final = "label"
+_ANY: Final = "any"
+
+
+def _term(wanted: Filter) -> Term:
+    """The rarest thing that a filter demands."""
+    for path in (_NAME, _NODE):
+        if (value := wanted.exact(path)) is not None:
+            return path, value
+    if wanted.labels is not None and (labels := wanted.labels.exact()):
+        return _LABEL, *next(iter(labels.items()))
+    return (_ANY,)
+
+
+class Audiences(Generic[Audience]):
+    """An audience for each filter, indexed by its namespace and by its name, its node or one label."""
+
+    def __init__(self, kind: Kind, decoder: Decoder) -> None:
+        self._kind = kind
+        self._decoder = decoder
+        self.of: dict[Filter, Audience] = {}
+        self._index: dict[str, dict[Term, dict[Filter, Audience]]] = {}
+        self._terms: Counter[str] = Counter()
+
+    def add(self, wanted: Filter, audience: Audience) -> None:
+        """Adds the audience of a filter that has none."""
+        term = _term(wanted)
+        self.of[wanted] = audience
+        self._index.setdefault(wanted.scope, {}).setdefault(term, {})[wanted] = audience
+        self._terms[term[0]] += 1
+
+    def remove(self, wanted: Filter) -> None:
+        """Removes the audience of a filter."""
+        term = _term(wanted)
+        terms = self._index[wanted.scope]
+        del self.of[wanted], terms[term][wanted]
+        self._terms[term[0]] -= 1
+        if not terms[term]:
+            del terms[term]
+        if not terms:
+            del self._index[wanted.scope]
+
+    def concerned(self, change: Event) -> Iterator[Audience]:
+        """The audiences that may match the object before or after a change, each once."""
+        key = change.kv.key
+        if is_blind(change):
+            yield from (audience for wanted, audience in self.of.items() if in_range(key, *wanted.keys()))
+            return
+        namespace, _, name = key.decode(errors="replace").removeprefix(self._kind.prefix).rpartition("/")
+        scopes = [
+            self._index[scope] for scope in (("", namespace) if namespace else ("",)) if scope in self._index
+        ]
+        if scopes:
+            for term in self._terms_of(change, name):
+                for terms in scopes:
+                    if term in terms:
+                        yield from terms[term].values()
+
+    def _terms_of(self, change: Event, name: str) -> dict[Term, None]:
+        terms: dict[Term, None] = {(_ANY,): None, (_NAME, name): None}
+        by_node = self._terms[_NODE]
+        by_label = self._terms[_LABEL]
+        if by_node or by_label:
+            for kv in (change.prev_kv, change.kv if change.type == EventType.PUT else None):
+                if kv is not None:
+                    obj = self._decoder.decode(self._kind, kv)
+                    if by_node:
+                        terms[_NODE, obj.spec.nodeName] = None
+                    if by_label:
+                        terms.update({(_LABEL, *label): None for label in obj.metadata.labels.items()})
+        return terms

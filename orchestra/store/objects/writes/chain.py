@@ -1,0 +1,270 @@
+"""The one path of every write, from any door or controller.
+
+A door decodes the request, and the Writer makes the wanted object of it. The chain then sets defaults,
+records field managers, mutates, validates, admits and commits. Nothing here knows a kind: the rules of kinds
+are in their strategies and in the plugins of `admission`. Webhooks and policies follow the plugins.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from orchestra.aio.long_work import compute_in_thread
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.clock import Clock
+from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooLarge, invalid, too_many_values
+from orchestra.base.offloading import LONG_BYTES
+from orchestra.objects.codec.wire import count_values
+from orchestra.objects.inline_validation import NeedsTime, quickly
+from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.strategies.strategy import Strategy, strategy_of
+from orchestra.objects.validation.causes import as_in_kubernetes
+from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.admission.contract import (
+    DELETE,
+    UPDATE,
+    Operation,
+    Plugin,
+    has_many_values,
+    run_for,
+)
+from orchestra.store.objects.admission.lookups import Facts
+from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
+from orchestra.store.objects.defined_kinds import DefinedKinds
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.managers import Managers
+from orchestra.store.objects.pipeline import is_expected
+from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
+from orchestra.store.objects.writes.operations import Write
+
+# For this many operations and subresources of a kind, the chain keeps which plugins want them.
+_CHOICES_KEPT: Final = 64
+# A stored object that is over the limit of values may gain this many in one write, such as a few labels.
+_GROWTH_OVER_LIMIT: Final = 100
+# A stored object is counted up to this many values, which is more than its bytes can hold.
+_STORED_VALUES_MAX: Final = 10_000_000
+
+
+class _Chosen(NamedTuple):
+    mutating: Sequence[Plugin]
+    admitting: Sequence[Plugin]
+    told: Sequence[Plugin]
+
+
+class Chain:
+    """Takes one attempt of a write from the wanted object to the store."""
+
+    def __init__(
+        self,
+        plugins: Sequence[Plugin],
+        managers: Managers,
+        facts: Facts,
+        committer: Committer,
+        store: GuardedStore,
+        clock: Clock,
+        reviewing: Reviewing,
+        defined: DefinedKinds,
+    ) -> None:
+        self._managers = managers
+        self._facts = facts
+        self._committer = committer
+        self._store = store
+        self._clock = clock
+        self._reviewing = reviewing
+        self._defined = defined
+        self._plugins = plugins
+        # Which plugins want each operation and subresource. It must not keep a kind whose definition is gone.
+        self._choices: WeakKeyDictionary[Kind, dict[tuple[Operation, str], _Chosen]] = WeakKeyDictionary()
+
+    def _chosen(self, kind: Kind, operation: Operation, subresource: str) -> _Chosen:
+        choices = self._choices.get(kind)
+        if choices is None or len(choices) > _CHOICES_KEPT:
+            choices = self._choices[kind] = {}
+        found = choices.get((operation, subresource))
+        if found is None:
+            wanting = [each for each in self._plugins if each.wants(kind, operation, subresource)]
+            found = choices[operation, subresource] = _Chosen(
+                [each for each in wanting if type(each).mutate is not Plugin.mutate],
+                [each for each in wanting if type(each).admit is not Plugin.admit],
+                [each for each in wanting if type(each).stored is not Plugin.stored],
+            )
+        return found
+
+    async def write(self, request: Write, kv: KeyValue | None = None) -> Written | WriteConflict:
+        """Writes the request's object in the place of `kv`, which is None for a create.
+
+        A conflict asks for another attempt, with a new request. Raises: ApiError.
+        """
+        try:
+            written = await (
+                request.commit(self._committer, kv) if request.is_admitted else self._steps(request, kv)
+            )
+        except Outdated:
+            written = WriteConflict(kv)
+        except (BadRequest, Forbidden, Invalid, NotFound):
+            # A refusal may rest on a remembered namespace, class or policy that has changed since.
+            if not request.premises or await self._store.holds(request.assumed):
+                raise
+            written = WriteConflict(kv)
+        if isinstance(written, WriteConflict):
+            self._facts.forget(request)
+            if written.kv == kv:
+                await self._reviewing.configurations.refresh()
+                if not request.kind.is_built_in:
+                    await self._defined.catch_up()
+        return written
+
+    async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
+        plugins = self._chosen(request.kind, request.operation, request.subresource)
+        if request.dry_run:
+            await self._reviewing.configurations.refresh()
+        if not request.kind.is_built_in:
+            await self._defined.admit(request)
+        review = self._reviewing.begin(request)
+        if review is not None and kv is not None and is_expected(kv.mod_revision):
+            # A reviewer must not see an object that may never be stored.
+            return WriteConflict(kv)
+        if request.how.hidden_annotations and request.operation is UPDATE:
+            _keep_hidden_annotations(request)
+        is_large = (kv is not None and len(kv.value) > LONG_BYTES) or request.is_large
+        if is_large:
+            await run_for(request.kind, True, partial(self._default_large, request))
+        else:
+            request.set_defaults()
+            self._managers.record(request)
+        if review is not None and not request.how.manager and request.is_idle:
+            review = None
+        for plugin in plugins.mutating:
+            if is_large:
+                await yield_if_due(for_response=True)
+            await plugin.mutate(request)
+        if review is not None:
+            await review.mutate(partial(_mutate_again, plugins.mutating, request))
+        request.is_mutated = review is not None or bool(plugins.mutating)
+        now = self._clock.wall_ns()
+        if request.is_mutated and not is_large:
+            is_large = request.is_large
+        prepare = partial(request.prepare, now)
+        if is_large:
+            is_changed = await run_for(request.kind, True, prepare)
+        else:
+            is_changed = prepare() if request.kind.is_built_in else await request.aside(prepare)
+        if not is_changed:
+            # As in Kubernetes, a caller's write gets its warnings and is reviewed even if it changes nothing.
+            if request.how.strict and not has_many_values(request.kind):
+                for warning in await run_for(request.kind, is_large, request.warnings):
+                    request.how.warn(str(warning))
+            if request.how.manager:
+                if review is not None:
+                    await review.validate()
+                if not await self._store.holds(request.assumed):
+                    return WriteConflict(kv)
+            return Written(request.old)
+        try:
+            if is_large:
+                await run_for(request.kind, True, partial(quickly, _validate, request))
+            else:
+                quickly(_validate, request)
+        except NeedsTime:
+            await compute_in_thread(partial(_validate, request), "schemas")
+        for plugin in plugins.admitting:
+            if is_large:
+                await yield_if_due(for_response=True)
+            await plugin.admit(request)
+        if review is not None:
+            await review.validate()
+            request.is_reviewed = True
+        if is_large:
+            await yield_if_due(for_response=True)
+        if (error := request.storage_error()) is not None:
+            if not await self._store.holds(request.assumed):
+                raise Outdated
+            raise error
+        written = await request.commit(self._committer, kv)
+        if plugins.told and isinstance(written, Written) and not request.dry_run:
+            for plugin in plugins.told:
+                plugin.stored(request, written.obj)
+        return written
+
+    def _default_large(self, request: Write) -> None:
+        """Sets the defaults and the field managers of a large object. Defaults can multiply its values."""
+        check_values(request)
+        request.set_defaults()
+        if not has_many_values(request.kind):
+            check_values(request)
+        self._managers.record(request)
+
+
+def _keep_hidden_annotations(request: Write) -> None:
+    """Puts back the annotations that an update lacks because its writer has not seen them."""
+    from orchestra.objects.ownership.hidden_annotations import hidden_from
+
+    stored = request.old.metadata.annotations
+    for key in hidden_from(request.how.manager, request.how.hidden_annotations, request.old):
+        request.obj.metadata.annotations.setdefault(key, stored[key])
+
+
+async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
+    for plugin in plugins:
+        await plugin.mutate_again(request)
+
+
+def check_values(request: Write) -> None:
+    """Refuses a caller's write that takes an object over a limit on its values."""
+    kind = request.kind
+    new = request.obj
+    old = request.old
+    if not (request.how.strict or request.how.manager) or request.operation is DELETE:
+        return
+    subject = f'{kind.singular} "{request.name}"'
+    limit = strategy_of(kind).values_max
+    # Only schemas and the content of custom objects are cheap enough for the higher limit.
+    if has_many_values(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
+        raise too_many_values(f"the metadata of {subject}", Strategy.values_max)
+    if _grows_over(new, old, limit):
+        raise too_many_values(subject, limit)
+    # Imported here, because few clusters have a large object.
+    from orchestra.objects.validation.size_limits import exceeded_size
+
+    if (size := exceeded_size(new, old)) is not None:
+        raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
+
+
+def _grows_over(new: UntypedObject, old: UntypedObject, limit: int) -> bool:
+    """Whether `new` is over the limit. What an earlier release or a controller has stored stays writable."""
+
+    def count(obj: UntypedObject, at_most: int) -> int:
+        return count_values(obj.DESCRIPTOR, obj.SerializeToString(), at_most)
+
+    if count(new, limit) <= limit:
+        return False
+    before = 0 if old is None else count(old, _STORED_VALUES_MAX)
+    allowed = before + _GROWTH_OVER_LIMIT
+    return before <= limit or count(new, allowed) > allowed
+
+
+def _validate(request: Write) -> None:
+    """Raises Invalid for what refuses the write, and warns of the rest."""
+    how = request.how
+    found = request.violations()
+    if found and (refusing := [each for each in found if how.strict or not each.lenient]):
+        kind = request.kind.kind
+        if how.strict:
+            # The violations of a custom kind's schema are Kubernetes' already.
+            ours = "" if request.kind.is_built_in else "metadata"
+            worded = (
+                as_in_kubernetes(kind, each) if each.path.startswith(ours) else each for each in refusing
+            )
+            path_of = strategy_of(request.kind).kubernetes_path(request.obj)
+            refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
+        raise invalid(kind, request.name, refusing)
+    # The command line finds the strategies' warnings itself, with their lines.
+    for each in request.warnings() if how.strict else found:
+        how.warn(str(each))
+    if (
+        not request.subresource
+        and request.operation is not DELETE
+        and (unheeded := strategy_of(request.kind).unheeded)
+    ):
+        how.warn(unheeded)

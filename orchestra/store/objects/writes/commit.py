@@ -1,0 +1,172 @@
+"""The chain's last step: charges the quotas, and stores an admitted write in one transaction.
+
+The transaction applies only if the object is unchanged since it was read, and if all that admission has
+relied on still holds.
+"""
+
+import asyncio
+import random
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.clock import Clock
+from orchestra.base.errors import Conflict, TooLarge, Unavailable
+from orchestra.base.records import record
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
+from orchestra.store.objects.admission.contract import Request
+from orchestra.store.objects.admission.plugins.quotas import Quotas
+from orchestra.store.objects.encoding import Decoder, stored
+from orchestra.store.objects.event_lease import EventLease
+from orchestra.store.objects.guarded_store import Commit, GuardedStore
+from orchestra.store.objects.lists.lister import Lister
+from orchestra.store.objects.pipeline import Pipeline, unchanged
+from orchestra.store.objects.reservations import Claims
+
+# All masters compete for a quota, and each conflict means that another write succeeded.
+TRIES_UNDER_QUOTA: Final = 64
+
+
+@record
+class WriteConflict:
+    """Another writer was first. kv: the stored object as it is now, None if there is none."""
+
+    kv: KeyValue | None
+
+
+@record
+class Written:
+    """The object as written. removed: it was deleted, and this was its last state."""
+
+    obj: UntypedObject
+    removed: bool = False
+
+
+class Committer:
+    """Commits the writes of one Chain."""
+
+    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, rng: random.Random) -> None:
+        self.pipeline = Pipeline()
+        self._store = store
+        self._decoder = decoder
+        self._rng = rng
+        self._quotas = Quotas(Lister(store, decoder), clock)
+        self._event_lease = EventLease(store, clock)
+
+    async def commit(self, request: Request, kv: KeyValue | None) -> Written | WriteConflict:
+        """Stores or removes the object, if the store still has `kv`.
+
+        Losing the race for a quota repeats only this step. Bound: TRIES_UNDER_QUOTA.
+        Raises: Forbidden (a quota), Invalid (a port or an address is taken), TooLarge, Conflict, Unavailable.
+        """
+        if not self._quotas.wants(request):
+            return await self._try(request, kv, request.claims)
+        namespace = request.namespace
+        backoff = None
+        for _ in range(TRIES_UNDER_QUOTA):
+            async with self._quotas.turn(namespace):
+                charged = await self._quotas.charge(request)
+                written = await self._try(request, kv, request.claims + charged)
+            if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
+                return written
+            if not await self._store.holds([*request.assumed, *request.claims.compare]):
+                return written
+            self._quotas.suspect(namespace)
+            if charged.taken:
+                backoff = backoff or Backoff(1, 100, rng=self._rng)
+                await asyncio.sleep(backoff.next_ms() / 1000)
+        raise modified(request.kind, request.name)
+
+    async def _try(self, request: Request, kv: KeyValue | None, claims: Claims) -> Written | WriteConflict:
+        key = request.kind.key(request.namespace, request.name).encode() if kv is None else kv.key
+        data = b"" if request.removes else _encoded(request)
+        if request.dry_run:
+            return await self._rehearse(request, key, claims)
+        compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged(kv)
+        for premise in request.premises.values():
+            compare += premise
+        look = [key]
+        more = claims.released
+        if claims.taken:
+            look += claims.keys
+            compare += claims.compare
+            more = claims.ops
+        else:
+            compare += claims.unchanged
+        if request.removes:
+            commit = await self._store.commit(compare, [DeleteRange(key), *more], look)
+        elif kv is None:
+            commit = await self.put_new(request.kind, {key: data}, compare, more, look)
+        else:
+            begun = self.pipeline.begin(kv, data)
+            succeeded = False
+            try:
+                commit = await self._store.commit(compare, [Put(key, data, kv.lease), *more], look)
+                succeeded = commit.succeeded
+            finally:
+                self.pipeline.end(begun, succeeded=succeeded)
+        if not commit.succeeded:
+            if _revision(commit.seen[0]) == _revision(kv):
+                claims.check(commit.seen[1:])
+            return WriteConflict(commit.seen[0])
+        if request.removes:
+            gone = copy_of(request.obj)
+            gone.metadata.resourceVersion = str(commit.revision)
+            return Written(gone, removed=True)
+        return Written(self._decoder.remember(request.obj, key, len(data), commit.revision))
+
+    async def _rehearse(self, request: Request, key: bytes, claims: Claims) -> Written | WriteConflict:
+        """Finds out by reads what the transaction of a dry run would have found."""
+        if request.old is not None:
+            request.obj.metadata.resourceVersion = request.old.metadata.resourceVersion
+        elif (existing := await self._store.get(key)) is not None:
+            return WriteConflict(existing)
+        claims.check([await self._store.get(each) for each in claims.keys])
+        return Written(request.obj, request.removes)
+
+    async def put_new(
+        self,
+        kind: Kind,
+        values: dict[bytes, bytes],
+        compare: Sequence[Compare],
+        more: Sequence[Op] = (),
+        look: Sequence[bytes] = (),
+    ) -> Commit:
+        """Commits encoded objects by their keys, with a lease if their kind expires."""
+        lease = await self._event_lease.current(len(values)) if strategy_of(kind).expires else 0
+        puts = [Put(key, data, lease=lease) for key, data in values.items()]
+        try:
+            return await self._store.commit(compare, [*puts, *more], look)
+        except Unavailable as error:
+            self._event_lease.failed(error)
+            raise
+
+
+def _encoded(request: Request) -> bytes:
+    data = stored(request.obj)
+    if len(data) > MAX_VALUE_BYTES:
+        raise TooLarge(
+            f'{request.kind.resource} "{request.name}" is too large to be stored: it has {len(data)} bytes, '
+            f"and the limit is {MAX_VALUE_BYTES}",
+            kind=request.kind.resource,
+            name=request.name,
+        )
+    return data
+
+
+def _revision(kv: KeyValue | None) -> int:
+    return 0 if kv is None else kv.mod_revision
+
+
+def modified(kind: Kind, name: str) -> Conflict:
+    """The error of a write that other writers overtook too often."""
+    return Conflict(
+        f'Operation cannot be fulfilled on {kind.resource} "{name}": the object has been modified; '
+        "please apply your changes to the latest version and try again",
+        kind=kind.resource,
+        name=name,
+    )

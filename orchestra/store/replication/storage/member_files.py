@@ -1,0 +1,55 @@
+"""The open data directory of a member, and the threads that read and write it."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Self
+
+from orchestra.base.records import dataclass
+from orchestra.store.persistence.disk import Disk
+from orchestra.store.replication.storage.bootstrap import Bootstrap
+from orchestra.store.replication.storage.datadir import DataDirectory
+from orchestra.store.replication.storage.io_thread import IoThread
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFiles:
+    """A member's open data directory, with the two threads that do its blocking I/O."""
+
+    directory: DataDirectory
+    disk: Disk
+    # The thread that reads and writes the log.
+    log_io: IoThread
+    # The thread that writes this member's own snapshots.
+    snapshot_io: IoThread
+
+    @classmethod
+    async def open(
+        cls,
+        disk: Disk,
+        path: Path,
+        name: str,
+        segment_bytes: int,
+        bootstrap: Bootstrap | None,
+        start_io: Callable[[str], IoThread],
+    ) -> Self:
+        """Starts the threads, and opens or creates the data directory. Raises: StorageError."""
+        log_io = start_io("member-log")
+        opened: list[DataDirectory] = []
+        try:
+            await log_io.run(
+                lambda: opened.append(DataDirectory.open(disk, path, name, segment_bytes, bootstrap))
+            )
+        except BaseException:
+            log_io.close()
+            # If the caller was cancelled, the thread may have opened and locked the directory.
+            for directory in opened:
+                directory.close()
+            raise
+        return cls(opened[0], disk, log_io, start_io("member-snapshots"))
+
+    async def close(self, before: Callable[[], None]) -> None:
+        """Runs `before` on the log's thread, closes the directory, and ends both threads."""
+        self.snapshot_io.close()
+        await self.log_io.run(before)
+        await self.log_io.run(self.directory.close)
+        self.log_io.close()

@@ -1,0 +1,30 @@
+"""Workers that are relieved while they wait."""
+
+import asyncio
+import gc
+import weakref
+
+from orchestra.store.objects import authors, worker_pool
+
+
+async def test_ended_workers_are_freed_without_the_cycle_collector() -> None:
+    workers, enough = [], asyncio.Event()
+
+    async def step() -> None:
+        workers.append(weakref.ref(asyncio.current_task()))
+        if len(workers) == 10:
+            enough.set()
+            await asyncio.Event().wait()
+        with authors.AUTHOR.get().waiting():
+            await enough.wait()
+
+    gc.disable()
+    try:
+        crew = asyncio.create_task(worker_pool.run_workers(step, 1, authors.node("n1")))
+        await enough.wait()
+        await asyncio.sleep(1)
+        assert [each() for each in workers[:9]] == [None] * 9
+    finally:
+        gc.enable()
+        crew.cancel()
+        await asyncio.wait([crew])
