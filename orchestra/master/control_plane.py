@@ -21,7 +21,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.control.edge.waking import EdgeWaker
+from orchestra.control.edge.loader import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import leave_when_unreached
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, UntypedObject

@@ -17,7 +17,7 @@ from orchestra.security.auth.tokens import JoinString
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
-    from orchestra.control.demand.shapes import Shape
+    from orchestra.control.node_autoscaler.shapes import Shape
     from orchestra.objects.nodes.maintenance_windows import Window
 
 # How often an idle etcd watch is told of progress; etcd's default.

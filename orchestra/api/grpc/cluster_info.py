@@ -120,7 +120,7 @@ class ClusterService:
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
-        authority = await import_in_thread("orchestra.control.edge.certificates.authority")
+        authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
         # The master reads and makes the Secret in its own name: the caller gets only the public part.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root

@@ -13,15 +13,15 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.insight.history.memory import History
 from orchestra.control.insight.history.series import STEP_SECONDS
+from orchestra.control.insight.history.storage import History
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER, AsMaster
 from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.term import Term
+    from orchestra.control.insight.service import Term
 
 log = get_logger("insight")
 

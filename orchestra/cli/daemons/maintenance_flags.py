@@ -64,7 +64,7 @@ def _demand_of(options: Any) -> DemandSettings | None:
     import shlex
     import shutil
 
-    from orchestra.control.demand.shapes import parse_shapes
+    from orchestra.control.node_autoscaler.shapes import parse_shapes
 
     try:
         name, *arguments = shlex.split(options.node_provider) or [""]

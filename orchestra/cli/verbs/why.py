@@ -32,9 +32,9 @@ from orchestra.cli.session import Session
 from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, lines_of, ref_of, with_logs
 from orchestra.cli.why.hints import named_namespace, nearest_event
 from orchestra.cli.why.printing import data_of, text_of, verdict_of
-from orchestra.control.why.admitting import checked_here, is_denied
-from orchestra.control.why.asking import Result, ask
-from orchestra.control.why.reading import Reading
+from orchestra.control.why.admission import checked_here, is_denied
+from orchestra.control.why.cluster_reader import Reading
+from orchestra.control.why.query import Result, ask
 from orchestra.objects.kinds import NODE, POD, UntypedObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD

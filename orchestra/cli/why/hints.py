@@ -70,8 +70,8 @@ async def short_form(session: Session, obj: UntypedObject) -> list[str]:
         if not (pods := await unplaced_pods(session, obj)):
             return []
         from orchestra.cli.why.printing import short_lines
-        from orchestra.control.why.asking import ask
-        from orchestra.control.why.reading import Reading, TooLarge
+        from orchestra.control.why.cluster_reader import Reading, TooLarge
+        from orchestra.control.why.query import ask
 
         try:
             (result,) = await ask(Reading(session, limit=_LISTED_MAX), [obj], {}, may_write=False)

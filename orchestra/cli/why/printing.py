@@ -10,8 +10,8 @@ from orchestra.control.scheduling.advice.commands import target_of
 from orchestra.control.scheduling.advice.explanation import Answer, NodeAnswer
 from orchestra.control.scheduling.advice.formatting import amount_text, as_sentence, counted, some
 from orchestra.control.scheduling.advice.subject import is_draft
-from orchestra.control.why.asking import Result
-from orchestra.control.why.words import advice_of, nearest_of, obstacle_of
+from orchestra.control.why.query import Result
+from orchestra.control.why.sentences import advice_of, nearest_of, obstacle_of
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import unplaced_message

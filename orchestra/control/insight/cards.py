@@ -4,9 +4,9 @@ import heapq
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from orchestra.control.insight import states
+from orchestra.control.insight import health
 from orchestra.control.insight.addresses import addresses_for
-from orchestra.control.insight.census import Census, Group, PodRow
+from orchestra.control.insight.cluster_index import Census, Group, PodRow
 from orchestra.control.insight.refs import Name
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import UntypedObject, kind_of
@@ -119,7 +119,7 @@ def fill_claim(census: Census, name: Name, group: Group, card: pb.Card) -> None:
         return
     card.size = storage_amount(claim.status.capacity or claim.spec.resources.requests)
     if (volume := census.volume_of(claim)) is not None:
-        card.node, copies = volumes.node_of(volume), states.copies_of(volume)
+        card.node, copies = volumes.node_of(volume), health.copies_of(volume)
         newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))
         for each in newest_first[:_COPIES_MAX]:
             card.copies.add(name=each.name, node=each.node, time=each.time)

@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from orchestra.control.edge.gateways.caches import run_with_caches
-from orchestra.control.edge.gateways.plans.facts import GATEWAY, HTTP_ROUTE
 from orchestra.control.edge.gateways.plans.hostnames import intersection
+from orchestra.control.edge.gateways.plans.inputs import GATEWAY, HTTP_ROUTE
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.exposing import Route

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.insight import cards
-from orchestra.control.insight.board import Board
-from orchestra.control.insight.census import Groups
+from orchestra.control.insight.cluster_index import Groups
+from orchestra.control.insight.permissions import MEMBERS, Rights
+from orchestra.control.insight.publisher import Board
 from orchestra.control.insight.refs import WORKLOAD_NAMED, Name
-from orchestra.control.insight.rights import MEMBERS, Rights
 from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
@@ -23,7 +23,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.sites.monitor import SiteProblem
+    from orchestra.control.insight.route_checks.monitor import SiteProblem
 
 WINDOW_MAX: Final = 200
 PROBLEMS_DEFAULT: Final = 20

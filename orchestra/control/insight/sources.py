@@ -13,7 +13,7 @@ from orchestra.control.controllers.framework.selector_index import PodSelections
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.edge import Edge
+    from orchestra.control.edge.context import Edge
 
 
 @dataclass(frozen=True, slots=True)

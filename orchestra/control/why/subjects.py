@@ -18,8 +18,8 @@ from orchestra.control.controllers.workloads.plans import (
 from orchestra.control.controllers.workloads.plans.daemon_sets import Daemon, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
-from orchestra.control.why.admitting import admitted
-from orchestra.control.why.reading import Reading
+from orchestra.control.why.admission import admitted
+from orchestra.control.why.cluster_reader import Reading
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import UntypedObject, kind_of

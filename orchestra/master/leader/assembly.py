@@ -9,8 +9,8 @@ from functools import partial
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.insight.service import Term
 from orchestra.control.insight.sources import Masters, Sources
-from orchestra.control.insight.term import Term
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
 from orchestra.master.leader.api_endpoints import MasterEndpoints

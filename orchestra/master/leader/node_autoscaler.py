@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from orchestra.control.demand.keeper import NodeKeeper, Provider
-from orchestra.control.demand.program import run_program
+from orchestra.control.node_autoscaler.controller import NodeKeeper, Provider
+from orchestra.control.node_autoscaler.provider import run_program
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import DemandSettings, host_of

@@ -1,6 +1,6 @@
 """The faults of the certificates that Ingresses and Gateways ask for, from what the leader has noted on them.
 
-The diagnosis of sites (control/insight/sites) reports them.
+The diagnosis of sites (control/insight/route_checks) reports them.
 """
 
 from orchestra.objects.findings.finding import Finding

@@ -10,7 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.edge.waking import EdgeWaker
+from orchestra.control.edge.loader import EdgeWaker
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.gateways import GROUP

@@ -5,9 +5,9 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
-from orchestra.control.edge.certificates.acme_calls import AcmeError
-from orchestra.control.edge.edge import Edge
-from orchestra.control.edge.table import HostKey, HostPart, Routes, Tier, nodes_front, ranked
+from orchestra.control.edge.certificates.acme_client import AcmeError
+from orchestra.control.edge.context import Edge
+from orchestra.control.edge.route_table import HostKey, HostPart, Routes, Tier, nodes_front, ranked
 from orchestra.pb import routes_v1_pb2 as routes
 
 _PATH: Final = "/.well-known/acme-challenge/"

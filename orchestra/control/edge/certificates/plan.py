@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from orchestra.control.edge.certificates import limits
-from orchestra.control.edge.certificates.limits import DAY, HOUR, NOTHING, WEEK, Changes, Record, Records
+from orchestra.control.edge.certificates import rate_limits
+from orchestra.control.edge.certificates.rate_limits import DAY, HOUR, NOTHING, WEEK, Changes, Record, Records
 
 # The key of the wait that holds for all orders.
 AUTHORITY_WAIT: Final = "wait"
@@ -72,7 +72,7 @@ def host_wait(host: str) -> str:
 
 def order_wait(wanted: Wanted) -> str:
     """The key of the wait after an order has failed for another reason."""
-    return f"wait/order/{limits.set_name(wanted.hosts)}"
+    return f"wait/order/{rate_limits.set_name(wanted.hosts)}"
 
 
 def renewal_key(held: Held) -> str:
@@ -131,15 +131,21 @@ def _is_lifted(wait: Record, requested_at: int) -> bool:
     return wait.is_demanded and wait.since < requested_at
 
 
-def _issuing_limits(wanted: Wanted, hosts: Sequence[str], records: Records, now: int) -> list[limits.Limit]:
+def _issuing_limits(
+    wanted: Wanted, hosts: Sequence[str], records: Records, now: int
+) -> list[rate_limits.Limit]:
     """The limits that an order for these hosts has to keep to now."""
-    if not wanted.is_limited or limits.is_due(records, hosts, now):
+    if not wanted.is_limited or rate_limits.is_due(records, hosts, now):
         return []
     if 0 < _requested_at(wanted, hosts, records) <= now:
-        return [limits.replacements(hosts)]
-    if limits.is_renewal(records, hosts):
-        return [limits.duplicates(hosts)]
-    return [*limits.of_orders(wanted.namespace), *limits.of_domains(hosts), limits.duplicates(hosts)]
+        return [rate_limits.replacements(hosts)]
+    if rate_limits.is_renewal(records, hosts):
+        return [rate_limits.duplicates(hosts)]
+    return [
+        *rate_limits.of_orders(wanted.namespace),
+        *rate_limits.of_domains(hosts),
+        rate_limits.duplicates(hosts),
+    ]
 
 
 def _new_order_waits(
@@ -147,7 +153,7 @@ def _new_order_waits(
 ) -> list[tuple[int, str]]:
     """The waits that hold up a new order. One ends early if the order becomes exempt from it before."""
     requested_at = _requested_at(wanted, hosts, records)
-    due_at = records.get(limits.duplicates(hosts).key, NOTHING).until
+    due_at = records.get(rate_limits.duplicates(hosts).key, NOTHING).until
     exemptions = [at for at in (requested_at, due_at) if at > now]
     waits = _waits(records, [AUTHORITY_WAIT], ())
     for at, why in _waits(records, (), _issuing_limits(wanted, hosts, records, now)):
@@ -160,12 +166,12 @@ def _new_order_waits(
 
 
 def _waits(
-    records: Records, keys: Sequence[str], its_limits: Sequence[limits.Limit]
+    records: Records, keys: Sequence[str], its_limits: Sequence[rate_limits.Limit]
 ) -> list[tuple[int, str]]:
     """The end and the reason of each wait that there is or was."""
     waits = [(records[key].until, records[key].text) for key in keys if key in records]
     for limit in its_limits:
-        if at := limits.free_at(records, limit):
+        if at := rate_limits.free_at(records, limit):
             waits.append((at, f"the limit of {limit.most} {limit.what} is reached"))
     return waits
 
@@ -185,7 +191,9 @@ def plan(wanted: Wanted, records: Records, now: int) -> Plan:
     if not hosts or not wanted.hosts.issuperset(hosts):
         ready = set(wanted.hosts)
         for host in sorted(wanted.hosts):
-            its = [w for w in _waits(records, [host_wait(host)], [limits.validations(host)]) if w[0] > now]
+            its = [
+                w for w in _waits(records, [host_wait(host)], [rate_limits.validations(host)]) if w[0] > now
+            ]
             if its:
                 ready.remove(host)
                 later.append(max(its)[0])
@@ -216,8 +224,8 @@ def has_failed(wanted: Wanted, records: Records) -> bool:
 
 def begun(wanted: Wanted, hosts: Sequence[str], key: str, records: Records, now: int) -> Changes:
     """Notes a new order, and uses all limits that it may need."""
-    needed = dict.fromkeys((*_issuing_limits(wanted, hosts, records, now), limits.duplicates(hosts)))
-    changes = limits.used(records, [*needed, *map(limits.validations, hosts)], now)
+    needed = dict.fromkeys((*_issuing_limits(wanted, hosts, records, now), rate_limits.duplicates(hosts)))
+    changes = rate_limits.used(records, [*needed, *map(rate_limits.validations, hosts)], now)
     if _is_lifted(records.get(order_wait(wanted), NOTHING), _requested_at(wanted, hosts, records)):
         changes[order_wait(wanted)] = None
     return changes | {wanted.order_key: Record(since=now, keep=now + WEEK, names=tuple(hosts), key=key)}
@@ -226,8 +234,8 @@ def begun(wanted: Wanted, hosts: Sequence[str], key: str, records: Records, now:
 def issued(wanted: Wanted, held: Held, records: Records, now: int) -> Changes:
     """Ends an order whose certificate is in the Secret."""
     order = records[wanted.order_key]
-    changes = limits.returned(records, list(map(limits.validations, order.names)), order.since)
-    key = limits.duplicates(order.names).key
+    changes = rate_limits.returned(records, list(map(rate_limits.validations, order.names)), order.since)
+    key = rate_limits.duplicates(order.names).key
     keep = now + max(held.life, WEEK)
     changes[key] = replace(records.get(key, NOTHING), since=now, keep=keep, until=now + held.life // 3 + 1)
     over = (wanted.order_key, order_wait(wanted), *map(host_wait, order.names))
@@ -245,9 +253,9 @@ def given_up(
     """Ends an order that has issued nothing. failed: the error and the addresses of each host to blame."""
     order = records[wanted.order_key]
     held = wanted.held
-    unused = [limits.validations(host) for host in order.names if host not in failed]
-    unused += [limits.duplicates(order.names), *limits.of_domains(order.names)]
-    changes = limits.returned(records, unused, order.since) | {wanted.order_key: None}
+    unused = [rate_limits.validations(host) for host in order.names if host not in failed]
+    unused += [rate_limits.duplicates(order.names), *rate_limits.of_domains(order.names)]
+    changes = rate_limits.returned(records, unused, order.since) | {wanted.order_key: None}
     for host, (why, addresses) in failed.items():
         # A short-lived certificate gets several attempts before its end too.
         is_urgent = held is not None and host in held.hosts and now < held.expires
@@ -256,9 +264,9 @@ def given_up(
         wait = _wait(records.get(host_wait(host), NOTHING), steps, why, now, longest)
         changes[host_wait(host)] = replace(wait, names=tuple(addresses))
         # The authority counts the failure now, not when the order began.
-        limit = limits.validations(host)
-        left = limits.returned(records, [limit], order.since).get(limit.key, records.get(limit.key))
-        changes |= limits.used({limit.key: left or NOTHING}, [limit], now)
+        limit = rate_limits.validations(host)
+        left = rate_limits.returned(records, [limit], order.since).get(limit.key, records.get(limit.key))
+        changes |= rate_limits.used({limit.key: left or NOTHING}, [limit], now)
     return changes
 
 

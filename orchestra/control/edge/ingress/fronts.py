@@ -6,9 +6,9 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
-from orchestra.control.edge.edge import Edge
+from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.translation import HTTP, HTTPS
-from orchestra.control.edge.table import Routes
+from orchestra.control.edge.route_table import Routes
 from orchestra.control.edge.tls_secrets import Checked, check
 from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
 from orchestra.pb import core, meta

@@ -10,7 +10,7 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
-from orchestra.control.edge.edge import Edge
+from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.fronts import SECRET_KEY, FrontsReconciler
 from orchestra.control.edge.ingress.status import StatusReconciler
 from orchestra.control.edge.ingress.translation import (

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import DONE, Key, Outcome, key_of
-from orchestra.control.edge.edge import Edge
+from orchestra.control.edge.context import Edge
+from orchestra.control.edge.front_services import is_ours
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY
 from orchestra.control.edge.ingress.translation import (
     CHALLENGES,
@@ -21,8 +22,7 @@ from orchestra.control.edge.ingress.translation import (
     source_of,
 )
 from orchestra.control.edge.proxies import Serving
-from orchestra.control.edge.services import is_ours
-from orchestra.control.edge.table import HOST_BYTES_MAX, HOST_RULES_MAX, Loss
+from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, Loss
 from orchestra.objects.kinds import INGRESS, SERVICE, UntypedObject
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes

@@ -6,7 +6,7 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.edge.table import (
+from orchestra.control.edge.route_table import (
     PROTOCOLS,
     HostKey,
     HostPart,

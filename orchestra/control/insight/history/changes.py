@@ -11,7 +11,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.insight.history.differences import changed_fields
+from orchestra.control.insight.history.field_diff import changed_fields
 from orchestra.control.insight.refs import Name, controller_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_json

@@ -10,11 +10,11 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.insight import states
+from orchestra.control.insight import health
 from orchestra.control.insight.formatting import command, sentence
-from orchestra.control.insight.history.marking import mark_of
+from orchestra.control.insight.history.marker import mark_of
+from orchestra.control.insight.permissions import Rights
 from orchestra.control.insight.refs import Name, application_of_pod
-from orchestra.control.insight.rights import Rights
 from orchestra.control.insight.why.containers import container_steps
 from orchestra.control.scheduling.advice.formatting import counted
 from orchestra.objects import kinds, volumes
@@ -41,7 +41,7 @@ _UNWELL: Final = (pb.BAD, pb.BUSY, pb.FAILED)
 
 # Returns the scheduler's reasons and advice for a pod without a node, or None if it has none to give.
 Advise = Callable[[core.Pod], Awaitable[pb.Step | None]]
-Judged = list[tuple[core.Pod, states.Verdict]]
+Judged = list[tuple[core.Pod, health.Verdict]]
 
 
 class Chain:
@@ -103,7 +103,7 @@ class Chain:
         judged = []
         for pod in pods:
             await yield_if_due(for_response=True)
-            judged.append((pod, states.of_pod(pod, self._now_ns)))
+            judged.append((pod, health.of_pod(pod, self._now_ns)))
         return judged
 
     async def _workload(self, obj: UntypedObject, depth: int) -> None:
@@ -115,17 +115,17 @@ class Chain:
         if kind not in (kinds.JOB, kinds.CRON_JOB) and not any(pods.values()):
             # The caller may not see the pods, so the workload's own count stands for them.
             counts[pb.WELL] = progress_of(obj).available
-        verdict = states.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
+        verdict = health.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
         step = await self._add(obj, depth, verdict.state, _workload_text(obj, verdict, counts[pb.WELL]))
         if verdict.state not in _UNWELL:
             return
         if part is None:
             await self._pods(pods[obj.metadata.uid], depth + 1)
             return
-        newest = newest_of(obj, parts) if kind is kinds.DEPLOYMENT else states.last_ended(parts)
+        newest = newest_of(obj, parts) if kind is kinds.DEPLOYMENT else health.last_ended(parts)
         if kind is kinds.DEPLOYMENT and obj.spec.paused:
             step.advice.add(text="Resume it.", commands=[command("rollout resume", Name.of(obj))])
-        elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and states.updated_pods(obj) is not None:
+        elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None:
             text = "If the new revision is at fault, go back to the one before."
             step.advice.add(text=text, commands=[command("rollout undo", Name.of(obj))])
         for each in sorted(parts, key=lambda each: each is not newest):
@@ -143,7 +143,7 @@ class Chain:
             await self._pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
 
     async def _pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
-        state, status, _ = states.of_pod(pod, self._now_ns)
+        state, status, _ = health.of_pod(pod, self._now_ns)
         step = await self._add(pod, depth, state, _pod_text(pod, state, status))
         if state not in (pb.WELL, pb.IDLE):
             await self._causes(pod, step, depth)
@@ -156,7 +156,7 @@ class Chain:
             await self._unplaced(pod, step, events)
         elif is_doubted(pod) or step.state == pb.LEAVING:
             node = await self._visible(kinds.NODE, "", pod.spec.nodeName)
-            if node is not None and states.of_node(node).state == pb.BAD:
+            if node is not None and health.of_node(node).state == pb.BAD:
                 await self._node(node, depth + 1)
         else:
             application = application_of_pod(pod, self._find)
@@ -185,7 +185,7 @@ class Chain:
         ):
             if (claim := self._find(kind, namespace, name)) is None:
                 self._missing(Name(namespace, name, kind.kind), depth)
-            elif states.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
+            elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
                 await self._claim(claim, depth)
 
     def _missing(self, name: Name, depth: int) -> None:
@@ -196,7 +196,7 @@ class Chain:
 
     async def _claim(self, claim: UntypedObject, depth: int) -> None:
         volume = self._volume_of(claim)
-        state, status, _ = states.of_claim(claim, volume)
+        state, status, _ = health.of_claim(claim, volume)
         if state == pb.IDLE:
             events = await self._events(claim)
             text = "It has no volume yet." + " It gets one with its first pod." * (not events)
@@ -209,7 +209,7 @@ class Chain:
             _add_findings(step, volume_findings([volume]))
 
     async def _node(self, node: core.Node, depth: int) -> None:
-        state, status, _ = states.of_node(node)
+        state, status, _ = health.of_node(node)
         ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
         text = f"It is not ready. {sentence(ready)}" if status == "Not ready" else "It is ready."
         step = await self._add(node, depth, state, text)
@@ -223,14 +223,14 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
         step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
 
 
-def _workload_text(obj: UntypedObject, verdict: states.Verdict, ready: int) -> str:
+def _workload_text(obj: UntypedObject, verdict: health.Verdict, ready: int) -> str:
     kind = kind_of(obj)
     if kind is kinds.JOB and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
         return f"It has failed. {sentence(end.message or end.reason)}"
     if kind in (kinds.JOB, kinds.CRON_JOB) or verdict.state in (pb.IDLE, pb.LEAVING):
         return f"{verdict.status}."
     wanted = progress_of(obj).wanted
-    updated = states.updated_pods(obj)
+    updated = health.updated_pods(obj)
     who = f"Revision {revision_of(obj)}" if kind is kinds.REPLICA_SET and revision_of(obj) else "It"
     parts = [
         f"{who} wants {counted(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
@@ -239,7 +239,7 @@ def _workload_text(obj: UntypedObject, verdict: states.Verdict, ready: int) -> s
         parts.append(f"A rollout has updated {updated}.")
     if kind is kinds.DEPLOYMENT and obj.spec.paused:
         parts.append("It is paused.")
-    return " ".join((*parts, sentence(states.refusal_of(obj))))
+    return " ".join((*parts, sentence(health.refusal_of(obj))))
 
 
 def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:

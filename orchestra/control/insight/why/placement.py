@@ -7,11 +7,11 @@ from typing import Any, ClassVar, Final
 
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
-from orchestra.control.insight.rights import Rights, listing
+from orchestra.control.insight.permissions import Rights, listing
 from orchestra.control.scheduling.advice.formatting import as_sentence
-from orchestra.control.why.asking import ask
-from orchestra.control.why.reading import Reading, TooLarge
-from orchestra.control.why.words import advice_of, obstacle_of
+from orchestra.control.why.cluster_reader import Reading, TooLarge
+from orchestra.control.why.query import ask
+from orchestra.control.why.sentences import advice_of, obstacle_of
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core

@@ -5,7 +5,7 @@ import pytest
 from orchestra.api.rest.terraform import ADDED_ANNOTATIONS
 from orchestra.control.controllers.aggregation.apis import KEEPS
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
-from orchestra.control.edge.certificates import tls_files
+from orchestra.control.edge.certificates import certificate_secrets
 from orchestra.objects import volumes
 from orchestra.objects.network.https import STANDINGS
 from orchestra.objects.pods import isolation
@@ -25,8 +25,8 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
         ASLEEP,
         isolation.CONFINED,
         default_tolerations.WRITTEN,
-        tls_files.ISSUER,
-        tls_files.WRITTEN,
+        certificate_secrets.ISSUER,
+        certificate_secrets.WRITTEN,
         CLAIM_DELETED,
         volumes.PROVIDED,
         volumes.QUOTA,

@@ -8,8 +8,8 @@ import pytest
 
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
 from orchestra.control.controllers.framework.selector_index import PodSelections
-from orchestra.control.insight.board import Board
 from orchestra.control.insight.overview import overview
+from orchestra.control.insight.publisher import Board
 from orchestra.control.insight.sources import Masters, Sources
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE

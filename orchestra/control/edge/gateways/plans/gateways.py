@@ -7,11 +7,11 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.edge.gateways.plans.facts import Fact, Facts, Given, Ref, Verdict
 from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider
+from orchestra.control.edge.gateways.plans.inputs import Fact, Facts, Given, Ref, Verdict
 from orchestra.control.edge.gateways.plans.listeners import Listener, judge_listeners
 from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
-from orchestra.control.edge.table import HostKey, HostPart, Routes, nodes_front
+from orchestra.control.edge.route_table import HostKey, HostPart, Routes, nodes_front
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.gateways import CONTROLLER, NODE_PORTS_ANNOTATION
 from orchestra.objects.validation.addresses import ip_problem

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
-from orchestra.control.edge.gateways.plans.facts import (
+from orchestra.control.edge.gateways.plans.inputs import (
     RESOLVED,
     ROUTE_KINDS,
     Facts,

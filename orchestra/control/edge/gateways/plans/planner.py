@@ -4,7 +4,16 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from orchestra.control.edge.gateways.plans.facts import (
+from orchestra.control.edge.gateways.plans.gateways import (
+    ClassPlan,
+    GatewayPlan,
+    asked_by_gateway,
+    plan_class,
+    plan_gateway,
+    sources_of,
+    stated_by_gateway,
+)
+from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
     GATEWAY_CLASS,
     GRANT,
@@ -20,18 +29,9 @@ from orchestra.control.edge.gateways.plans.facts import (
     stated_by_grant,
     stated_by_tls_policy,
 )
-from orchestra.control.edge.gateways.plans.gateways import (
-    ClassPlan,
-    GatewayPlan,
-    asked_by_gateway,
-    plan_class,
-    plan_gateway,
-    sources_of,
-    stated_by_gateway,
-)
 from orchestra.control.edge.gateways.plans.routes import RoutePlan, attachment, plan_route
 from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
-from orchestra.control.edge.table import Table
+from orchestra.control.edge.route_table import Table
 
 # The kinds that have plans. A plan reads those of earlier kinds, so these are made first.
 KINDS: Final = (GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE)

@@ -5,7 +5,9 @@ from dataclasses import field
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.edge.gateways.plans.facts import (
+from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
+from orchestra.control.edge.gateways.plans.hostnames import intersection
+from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
     RESOLVED,
     Fact,
@@ -15,11 +17,9 @@ from orchestra.control.edge.gateways.plans.facts import (
     Ref,
     Verdict,
 )
-from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
-from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.listeners import Listener
 from orchestra.control.edge.gateways.plans.rules import RouteRules, TooLarge
-from orchestra.control.edge.table import HostKey, HostPart, Routes
+from orchestra.control.edge.route_table import HostKey, HostPart, Routes
 from orchestra.objects.network.gateways import GROUP
 
 # The limits of one route. Each pair of a listener and a hostname gets a copy of its rules.

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from orchestra.control.edge.gateways.plans.facts import (
+from orchestra.control.edge.gateways.plans.inputs import (
     GRPC_ROUTE,
     RESOLVED,
     Facts,
@@ -14,7 +14,7 @@ from orchestra.control.edge.gateways.plans.facts import (
     Unresolved,
 )
 from orchestra.control.edge.gateways.plans.patterns import INSTRUCTIONS_MAX
-from orchestra.control.edge.table import HOST_BYTES_MAX, PROTOCOLS, Ranked, ranked
+from orchestra.control.edge.route_table import HOST_BYTES_MAX, PROTOCOLS, Ranked, ranked
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix
 from orchestra.objects.times import parse_duration_ns

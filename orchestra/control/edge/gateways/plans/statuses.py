@@ -6,13 +6,13 @@ Each is made from the stored one. It keeps other controllers' entries, and the t
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from orchestra.control.edge.gateways.plans.facts import Json, Verdict
 from orchestra.control.edge.gateways.plans.gateways import ClassPlan, GatewayPlan
 from orchestra.control.edge.gateways.plans.hostnames import intersection
+from orchestra.control.edge.gateways.plans.inputs import Json, Verdict
 from orchestra.control.edge.gateways.plans.listeners import Listener
-from orchestra.control.edge.gateways.plans.reach import Reach
+from orchestra.control.edge.gateways.plans.programmed import Reach
 from orchestra.control.edge.gateways.plans.routes import RoutePlan
-from orchestra.control.edge.table import Loss
+from orchestra.control.edge.route_table import Loss
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 
 # The conformance suite tests each of these.

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import Final
 from zlib import crc32
 
-from orchestra.control.edge.gateways.plans.facts import Fact, Ref
+from orchestra.control.edge.gateways.plans.inputs import Fact, Ref
 
 # Above the ports of pods, node ports and Linux' ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from orchestra.control.edge.certificates import limits, plan
-from orchestra.control.edge.certificates.limits import DAY, HOUR, WEEK
+from orchestra.control.edge.certificates import plan, rate_limits
 from orchestra.control.edge.certificates.plan import Held, Wanted
+from orchestra.control.edge.certificates.rate_limits import DAY, HOUR, WEEK
 
 START = 1_800_000_000
 A, B = "a.example.org", "b.example.org"
@@ -213,7 +213,7 @@ def test_new_names_of_a_domain_wait_but_renewals_and_other_domains_do_not():
     ],
 )
 def test_the_registered_domain_follows_the_public_suffix_list(host, domain):
-    assert limits.registered_domain(host) == domain
+    assert rate_limits.registered_domain(host) == domain
 
 
 def test_the_sites_below_a_public_suffix_share_no_limit():

@@ -3,12 +3,12 @@
 import yaml
 
 from orchestra.control.edge.gateways.plans import statuses
-from orchestra.control.edge.gateways.plans.facts import Cluster, Given, Ref
+from orchestra.control.edge.gateways.plans.inputs import Cluster, Given, Ref
 from orchestra.control.edge.gateways.plans.planner import Planner
-from orchestra.control.edge.gateways.plans.reach import Observed, reach_of
+from orchestra.control.edge.gateways.plans.programmed import Observed, reach_of
 from orchestra.control.edge.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
 from orchestra.control.edge.proxies import ProxyNode, Serving
-from orchestra.control.edge.table import HostKey, Table
+from orchestra.control.edge.route_table import HostKey, Table
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes

@@ -14,7 +14,7 @@ from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import Facts, Model
 from orchestra.control.scheduling.advice.simulation import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
-from orchestra.control.why.asking import Result
+from orchestra.control.why.query import Result
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
 from orchestra.pb.metrics_v1_pb2 import Usage

@@ -1,0 +1,221 @@
+"""Follows the Gateway API's objects, and runs their planner and the writer of their statuses."""
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
+
+from orchestra.aio.long_work import compute_in_thread
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.framework.contract import Key, key_of
+from orchestra.control.controllers.framework.runner import Controller
+from orchestra.control.edge.context import Edge
+from orchestra.control.edge.front_services import is_ours
+from orchestra.control.edge.gateways.caches import run_with_caches
+from orchestra.control.edge.gateways.plans.inputs import (
+    GATEWAY,
+    GRANT,
+    POOL,
+    ROUTE_KINDS,
+    TLS_POLICY,
+    Cluster,
+    Fact,
+    Given,
+    Ref,
+)
+from orchestra.control.edge.gateways.plans.listeners import secrets_of
+from orchestra.control.edge.gateways.plans.patterns import compile_ahead, has_patterns
+from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
+from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
+from orchestra.control.edge.gateways.status_writer import OWN_CLASS, StatusReconciler, own_class, service_name
+from orchestra.control.edge.tls_secrets import Checked
+from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.store.informer import Informer
+
+log = get_logger("gateways")
+
+_WORKERS: Final = 4
+
+
+async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
+    """Works until it is cancelled, and reads all objects again whenever one of their definitions changes.
+
+    The table keeps its routes meanwhile.
+    """
+    await run_with_caches(
+        edge.context.objects, KINDS, "planner", lambda caches: _Planning(edge, caches).run(caught_up)
+    )
+
+
+class _Planning:
+    """Tells a planner of each change, and lets it take one step at a time."""
+
+    def __init__(self, edge: Edge, caches: Mapping[str, Informer]) -> None:
+        self._edge = edge
+        self._caches = caches
+        self._services, self._namespaces, self._cidrs = map(
+            edge.context.informers.of, (SERVICE, NAMESPACE, SERVICE_CIDR)
+        )
+        self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
+        self._has_work = asyncio.Event()
+        self._ports = TargetPorts()
+        # Each Gateway, by the key of its Service.
+        self._by_service: dict[Key, Ref] = {}
+        cluster = Cluster(
+            self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool, is_ours
+        )
+        self._planner = Planner(edge.table, cluster, self._ports, self._queue.add)
+
+    async def run(self, caught_up: Callable[[], None]) -> None:
+        edge = self._edge
+        shared = (self._namespaces, edge.secrets.informer, *edge.services.informers)
+        for cache in (*self._caches.values(), *shared):
+            await cache.synced.wait()
+        edge.gateway_caches = self._caches
+        with ExitStack() as stack:
+            stack.callback(self._queue.close)
+            self._adopt_ports()
+            for unsubscribe in self._subscribe():
+                stack.callback(unsubscribe)
+            self._planner.outdate(OWN_CLASS)
+            # An object may have gone while no planner ran.
+            for kind in (GATEWAY, *ROUTE_KINDS):
+                for source in edge.table.sources(kind):
+                    self._planner.outdate(Ref(*source.split("/")[:3]))
+            await self._plan_all()
+            caught_up()
+            async with Supervisor("statuses", rng=edge.context.objects.rng) as tasks:
+                reconciler = StatusReconciler(edge, self._planner, self._caches, self._queue)
+                tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
+                while True:
+                    await self._has_work.wait()
+                    await self._plan_all()
+
+    def _adopt_ports(self) -> None:
+        """Each Gateway's Service has the target ports that the last leader has chosen."""
+        gateways = self._caches[GATEWAY].list() if GATEWAY in self._caches else []
+        for its in sorted(
+            (each.metadata for each in gateways), key=lambda each: each.creationTimestamp.seconds
+        ):
+            ref = Ref(GATEWAY, its.namespace, its.name)
+            # Planning the oldest first keeps a younger one from having the nodes' ports for a moment.
+            self._planner.outdate(ref)
+            service = self._services.get(its.namespace, service_name(its.name))
+            for port in () if service is None else service.spec.ports:
+                self._ports.adopt(ref, port.port, port.targetPort.intVal)
+
+    def _subscribe(self) -> list[Callable[[], None]]:
+        edge = self._edge
+        return [
+            *(cache.subscribe(partial(self._object_changed, kind)) for kind, cache in self._caches.items()),
+            self._services.subscribe(self._service_changed),
+            self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
+            edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
+            self._cidrs.subscribe(lambda old, new: self._changed(POOL)),
+            *edge.services.subscribe(self._front_service_changed),
+            edge.serving_changed.subscribe(self._serving_changed),
+            edge.verdict_changed.subscribe(self._verdict_changed),
+        ]
+
+    async def _plan_all(self) -> None:
+        while (ref := self._planner.next_due()) is not None:
+            try:
+                if ref.kind == GATEWAY:
+                    await self._check_secrets(ref)
+                elif ref.kind in ROUTE_KINDS:
+                    await self._compile_patterns(ref)
+                self._planner.plan(ref, self._given(ref))
+            except Exception as error:  # noqa: BLE001 - a definition without its schema admits any object
+                log.error("an object cannot be planned, and is not served", error, object=str(ref))
+                self._planner.plan(ref, None)
+            await asyncio.sleep(0)
+        self._has_work.clear()
+
+    async def _check_secrets(self, ref: Ref) -> None:
+        """Checks a Gateway's certificates in steps, because together they may take long."""
+        if (gateway := self._given(ref)) is not None:
+            for listener in gateway.spec["listeners"]:
+                for secret in secrets_of(gateway, listener):
+                    self._certificate(secret.namespace, secret.name)
+                    await asyncio.sleep(0)
+
+    async def _compile_patterns(self, ref: Ref) -> None:
+        """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
+        obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
+        if obj is not None and has_patterns(obj):
+            await compute_in_thread(partial(compile_ahead, obj), "ingress")
+
+    def _given(self, ref: Ref) -> Given | None:
+        if (cache := self._caches.get(ref.kind)) is None:
+            return None
+        obj = cache.get(ref.namespace, ref.name)
+        if obj is None and ref == OWN_CLASS:
+            # It is about to be created again, and its Gateways keep their addresses meanwhile.
+            obj = own_class(cache.kind)
+        return None if obj is None else Given.of(ref, obj)
+
+    def _labels(self, name: str) -> Mapping[str, str]:
+        namespace = self._namespaces.get("", name)
+        return {} if namespace is None else namespace.metadata.labels
+
+    def _certificate(self, namespace: str, name: str) -> Checked | str | None:
+        secrets = self._edge.secrets
+        return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
+
+    def _object_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        ref = _ref(kind, old, new)
+        if kind == GATEWAY and old is None:
+            self._by_service[ref.namespace, service_name(ref.name)] = ref
+        elif kind == GATEWAY and new is None:
+            self._by_service.pop((ref.namespace, service_name(ref.name)), None)
+        if old is None or new is None or _planned_part(old) != _planned_part(new):
+            self._planner.outdate(ref)
+            self._has_work.set()
+        elif kind not in (GRANT, TLS_POLICY):
+            self._queue.add(ref)
+
+    def _built_in_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        self._changed(_ref(kind, old, new))
+
+    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        if old is None or new is None or old.spec != new.spec:
+            self._built_in_changed("Service", old, new)
+
+    def _changed(self, fact: Fact) -> None:
+        if self._planner.changed(fact):
+            self._has_work.set()
+
+    def _front_service_changed(self, key: Key) -> None:
+        if (ref := self._by_service.get(key)) in self._planner.gateways:
+            self._queue.add(ref)
+
+    def _serving_changed(self, fronts: Collection[str] | None) -> None:
+        """A Gateway's own front concerns only that Gateway, and a port of the nodes may concern all."""
+        if fronts is None or any(front.count("/") != 2 for front in fronts):
+            self._queue_gateways()
+            return
+        for front in fronts:
+            self._queue.add(Ref(GATEWAY, *front.split("/")[:2]))
+
+    def _queue_gateways(self) -> None:
+        for ref in self._planner.gateways:
+            self._queue.add(ref)
+
+    def _verdict_changed(self, name: str) -> None:
+        words = name.split("/")
+        if len(words) == 2:
+            # It is a certificate.
+            self._queue_gateways()
+        elif len(words) == 3 and words[0] in ROUTE_KINDS:
+            self._queue.add(Ref(*words))
+
+
+def _ref(kind: str, old: UntypedObject | None, new: UntypedObject | None) -> Ref:
+    return Ref(kind, *key_of(old if new is None else new))
+
+
+def _planned_part(obj: UntypedObject) -> tuple[int, dict[str, str]]:
+    return obj.metadata.generation, dict(obj.metadata.annotations)

@@ -1,0 +1,155 @@
+"""Marks what the leader sees happen: its own term, lost nodes, rollouts and events."""
+
+import asyncio
+from contextlib import ExitStack
+from typing import Final
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.refs import Name, application_of, controller_of
+from orchestra.objects import kinds
+from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.workloads.rollouts import ROLLED_OUT, progress_of
+from orchestra.objects.workloads.templates import same_template
+from orchestra.pb import core, meta
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.events import MESSAGE_LENGTH_MAX, ROUTINE
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.encoding import UnreadableObject
+
+log = get_logger("insight")
+
+_RETRY_SECONDS: Final = 1.0
+_JOINING_SECONDS: Final = 60
+# Marks of their own tell what events with these reasons do.
+_TOLD_OTHERWISE: Final = frozenset(("NodeNotReady", "NodeReady"))
+_NAME_CHARS_MAX: Final = 253
+
+
+def mark_of(event: core.Event, now: float) -> pb.Mark:
+    """Returns the mark for an Event. A time in the future counts as now: a node's clock may be wrong."""
+    about = event.involvedObject
+    times: tuple[meta.Time | meta.MicroTime, ...] = (
+        event.series.lastObservedTime,
+        event.lastTimestamp,
+        event.eventTime,
+        event.metadata.creationTimestamp,
+    )
+    texts = (about.namespace, about.name, about.kind, about.apiVersion.rpartition("/")[0])
+    return pb.Mark(
+        id=event.metadata.uid,
+        time=min(now, next(filter(None, map(time_ns, times)), 0) / NS_PER_SECOND),
+        type=pb.Mark.EVENT,
+        subject=Name(*(text[:_NAME_CHARS_MAX] for text in texts)).ref,
+        warning=event.type == "Warning",
+        reason=event.reason[:_NAME_CHARS_MAX],
+        text=event.message[:MESSAGE_LENGTH_MAX],
+        count=max(event.count, event.series.count, 1),
+        revision=int(event.metadata.resourceVersion or 0),
+    )
+
+
+class Marker:
+    """One for each term of a leader. Give `run` to a supervisor."""
+
+    def __init__(self, history: History, objects: ObjectStore, informers: Informers, master: str) -> None:
+        self._history = history
+        self._objects = objects
+        self._informers = informers
+        self._master = master
+        # When each rollout under way began, by the workload's uid.
+        self._rolling: dict[str, float] = {}
+
+    def _now(self) -> float:
+        return self._objects.clock.wall_ns() / NS_PER_SECOND
+
+    def _mark(self, type_: pb.Mark.Type.ValueType, obj: UntypedObject, reason: str, text: str) -> None:
+        mark = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
+        if obj is not None:
+            mark.subject.CopyFrom(Name.of(obj).ref)
+            mark.warning = reason == "NodeLost"
+            mark.revision = int(obj.metadata.resourceVersion or 0)
+        self._history.mark(mark)
+
+    def add(self, mark: pb.Mark) -> None:
+        """Adds a mark, with the application to which its subject belongs."""
+        name = Name.in_ref(mark.subject)
+        find = self._informers.find
+        if mark.HasField("application"):
+            name = Name.in_ref(mark.application)
+        elif (name.group, name.kind) == ("", kinds.POD.kind) and (
+            pod := find(kinds.POD, *name[:2])
+        ) is not None:
+            name = controller_of(pod) or name
+        if (application := application_of(name, find)) != Name.in_ref(mark.subject):
+            mark.application.CopyFrom(application.ref)
+        self._history.mark(mark)
+
+    async def run(self) -> None:
+        """Marks until it is cancelled."""
+        self._mark(pb.Mark.FAILOVER, None, "Leading", f"Master {self._master} has begun to lead.")
+        with ExitStack() as stack:
+            stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
+            for kind in ROLLED_OUT:
+                stack.callback(self._informers.of(kind).subscribe(self._workload_changed, replays=False))
+            while True:
+                try:
+                    await self._follow_events()
+                except (Expired, Unavailable, DeadlineExceeded) as error:
+                    log.debug("cannot follow the events", why=error)
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is None or new is None or is_ready(new) == is_ready(old):
+            return
+        # A machine that joins is not ready for its first moment.
+        is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
+        if not is_ready(new):
+            self._mark(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
+        elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
+            self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
+
+    def _workload_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+        if old is None or new is None:
+            if old is not None:
+                self._rolling.pop(old.metadata.uid, None)
+            return
+        uid = new.metadata.uid
+        template = new.spec.template
+        if old.metadata.generation != new.metadata.generation and not same_template(
+            old.spec.template, template
+        ):
+            self._rolling[uid] = self._now()
+            self._mark(pb.Mark.ROLLOUT, new, "RolloutBegun", "A rollout has begun.")
+        elif uid in self._rolling and progress_of(new).complete:
+            seconds = self._now() - self._rolling.pop(uid)
+            self._mark(
+                pb.Mark.ROLLOUT, new, "RolloutDone", f"The rollout is complete, after {seconds:.0f} s."
+            )
+
+    async def _follow_events(self) -> None:
+        with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
+            async for batch in watch:
+                for change in batch.events:
+                    await yield_if_due()
+                    if change.type == "DELETED":
+                        continue
+                    try:
+                        event = change.obj
+                    except UnreadableObject as error:
+                        log.debug("an event cannot be read", why=error)
+                        continue
+                    is_routine = event.type == "Normal" and event.reason in ROUTINE
+                    is_told = event.reason in _TOLD_OTHERWISE and event.involvedObject.kind == kinds.NODE.kind
+                    # Whoever may write events in one namespace must not write into the history of another.
+                    is_at_home = event.metadata.namespace == (event.involvedObject.namespace or "default")
+                    if is_at_home and not is_routine and not is_told:
+                        mark = mark_of(event, self._now())
+                        mark.time = self._now()
+                        self.add(mark)

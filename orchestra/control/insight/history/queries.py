@@ -1,0 +1,113 @@
+"""Answers a caller's question about the past, as far as its rights go."""
+
+import math
+from typing import Final
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.control.insight.history.lifetimes import Lifetimes
+from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, Subject, merged, unpack
+from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.permissions import MEMBERS, Rights
+from orchestra.control.insight.refs import Name
+from orchestra.objects import kinds
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.workloads.pod_owners import WORKLOADS
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.auth.model import Attributes
+from orchestra.store.objects import ObjectStore
+
+MARKS_MAX: Final = 500
+_BUSIEST: Final = 10
+_WORKLOADS: Final = {kind.kind: kind for kind in WORKLOADS}
+
+
+async def look_back(
+    history: History, objects: ObjectStore, request: pb.HistoryRequest, now: float
+) -> pb.HistoryResponse:
+    """Returns the history that the current caller has asked for."""
+    name = Name.in_ref(request.subject)
+    rights = Rights()
+    lifetimes = Lifetimes(objects)
+    since = request.since
+    until = request.until or math.inf
+    is_namespace = (name.group, name.kind) == ("", kinds.NAMESPACE.kind)
+    namespace = name.name if is_namespace else name.namespace
+    response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
+    subject: Subject = name.kind, name.namespace, name.name
+    is_measured = not name.group or name.workload is not None
+    usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
+    if is_measured and (series := history.shelf.get(subject)) is not None and await rights.has(usage):
+        _add_samples(response.samples, await lifetimes.samples(series, namespace, since, until))
+    is_wide = is_namespace or subject == CLUSTER
+    if is_wide and await rights.has(usage._replace(resource="pods")):
+        response.busiest.extend(await _busiest(history, lifetimes, namespace, since, until))
+    found = []
+    for encoded in history.timeline.between(since, until):
+        await yield_if_due(for_response=True)
+        mark = pb.Mark.FromString(encoded)
+        about = Name.in_ref(mark.subject)
+        is_own = name in (about, Name.in_ref(mark.application)) or (
+            is_wide and namespace in ("", about.namespace)
+        )
+        # A failover may explain what any subject did, but a node's is of no use to another node.
+        is_context = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or not about.name)
+        is_allowed = (is_own or is_context) and await _may_see(mark, objects.kinds, rights, namespace)
+        if is_allowed and await lifetimes.is_current(mark):
+            found.append(mark)
+    kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
+    for mark in kept:
+        await yield_if_due(for_response=True)
+        await lifetimes.drop_deleted_values(mark)
+    response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
+    response.more_marks = len(found) - len(kept)
+    return response
+
+
+async def _may_see(mark: pb.Mark, registry: Registry, rights: Rights, namespace: str) -> bool:
+    """A mark is for those who may list its subject's kind, or events, in the namespace in question."""
+    if not mark.HasField("subject"):
+        return await rights.has(MEMBERS)
+    if mark.type == pb.Mark.EVENT:
+        return await rights.lists(kinds.EVENT, namespace if mark.subject.namespace else "")
+    kind = registry.in_group(mark.subject.group, mark.subject.kind)
+    if kind is None:
+        # The kind's definition is gone, and with it the name that roles would use.
+        return await rights.has(
+            Attributes("list", mark.subject.group, "*", mark.subject.namespace and namespace)
+        )
+    return await rights.lists(kind, namespace)
+
+
+def _add_samples(samples: pb.Samples, packed: bytes) -> None:
+    columns = (
+        samples.cores,
+        samples.memory_bytes,
+        samples.received_bytes_per_second,
+        samples.sent_bytes_per_second,
+    )
+    for sample in unpack(packed):
+        samples.times.append(sample.time)
+        samples.restarts.append(sample.restarts)
+        for column, value in zip(columns, sample[1:5], strict=True):
+            column.append(-1 if math.isnan(value) else value)
+
+
+async def _busiest(
+    history: History, lifetimes: Lifetimes, namespace: str, since: float, until: float
+) -> list[pb.Consumer]:
+    found = []
+    for subject in history.shelf.subjects(with_pods=False):
+        kind, its_namespace, name = subject
+        if kind in _WORKLOADS and namespace in ("", its_namespace):
+            await yield_if_due(for_response=True)
+            packed = await lifetimes.samples(history.shelf.get(subject), its_namespace, since, until)
+            if samples := list(unpack(packed)):
+                whole = merged(samples)
+                cores, memory = (0.0 if math.isnan(value) else value for value in whole[1:3])
+                found.append(
+                    (cores, memory, whole.restarts, Name(its_namespace, name, kind, _WORKLOADS[kind].group))
+                )
+    return [
+        pb.Consumer(ref=name.ref, cores=cores, memory_bytes=memory, restarts=restarts)
+        for cores, memory, restarts, name in sorted(found, reverse=True)[:_BUSIEST]
+    ]

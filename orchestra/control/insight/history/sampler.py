@@ -1,0 +1,109 @@
+"""Asks each agent in turn what its pods have used, and adds the samples and their sums to the history."""
+
+import asyncio
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.clock import Clock
+from orchestra.base.steps import batches
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.insight.history.series import CLUSTER, POD_KIND, Sample, Subject, pack
+from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.refs import Name, application_of
+from orchestra.objects import kinds
+from orchestra.pb import metrics_v1_pb2 as metrics
+
+# The leader asks so many agents a second at most, so a round takes five minutes at 5,000 nodes.
+_NODES_PER_SECOND: Final = 17
+_READINGS_MAX: Final = 2000
+# The first rounds of a term come sooner, so that a new cluster's plots are not empty.
+_FIRST_SECONDS: Final = 5.0
+
+
+class Sampler:
+    """One for each term of a leader. Give `run` to a supervisor."""
+
+    def __init__(self, history: History, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
+        self._history = history
+        self._hub = hub
+        self._clock = clock
+        self._interval_seconds = interval_seconds
+        self._sums: dict[Subject, Sample] = {}
+
+    async def run(self) -> None:
+        """Samples until it is cancelled."""
+        loop = asyncio.get_running_loop()
+        began = asyncio.get_running_loop().time()
+        pause = _FIRST_SECONDS
+        while True:
+            pause = min(pause, self._interval_seconds)
+            await asyncio.sleep(began + pause - loop.time())
+            began = loop.time()
+            pause = pause * 2
+            await self.sample()
+
+    async def sample(self) -> None:
+        """Makes one round over all nodes."""
+        loop = asyncio.get_running_loop()
+        self._sums = {}
+        began = loop.time()
+        for number, nodes in enumerate(
+            batches(self._hub.informers.of(kinds.NODE).names(), _NODES_PER_SECOND)
+        ):
+            await asyncio.sleep(began + number - loop.time())
+            await asyncio.gather(*map(self._sample_node, nodes))
+        now = self._now()
+        for subject, total in self._sums.items():
+            await yield_if_due()
+            self._history.shelf.add(subject, pack(total._replace(time=now)))
+        self._sums = {}
+        self._history.end_round(now)
+
+    def _now(self) -> int:
+        return self._clock.wall_ns() // NS_PER_SECOND
+
+    async def _sample_node(self, node: str) -> None:
+        if (session := self._hub.session(node)) is None:
+            return
+        report = await self._hub.usage_queries.ask(session, metrics.READINGS)
+        readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
+        now = self._now()
+        pods = self._hub.informers.of(kinds.POD)
+        own = Sample(now)
+        if (beat := self._hub.usage(node)) is not None:
+            own = Sample(now, beat.cpu_millis / 1000, beat.memory_bytes)
+        for reading in readings:
+            await yield_if_due()
+            sample = _sample_of(reading, now)
+            if not reading.name:
+                own = own.plus(sample)
+            elif pods.revision_of((reading.namespace, reading.name)) is not None:
+                own = own._replace(restarts=own.restarts + sample.restarts)
+                self._add_pod(reading, sample)
+        self._history.shelf.add((kinds.NODE.kind, "", node), pack(own))
+        self._add_to(CLUSTER, own)
+
+    def _add_pod(self, reading: metrics.Reading, sample: Sample) -> None:
+        namespace = reading.namespace
+        informers = self._hub.informers
+        self._history.shelf.add((POD_KIND, namespace, reading.name), pack(sample))
+        self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
+        owner = Name(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
+        if owner.workload and informers.of(owner.workload).revision_of(owner[:2]) is not None:
+            top = application_of(owner, informers.find)
+            self._add_to((top.kind, namespace, top.name), sample)
+
+    def _add_to(self, subject: Subject, sample: Sample) -> None:
+        before = self._sums.get(subject)
+        self._sums[subject] = sample if before is None else before.plus(sample)
+
+
+def _sample_of(reading: metrics.Reading, now: int) -> Sample:
+    cores, memory, received, sent = (
+        getattr(reading, field) if reading.HasField(field) else math.nan
+        for field in ("cores", "memory_bytes", "received_bytes_per_second", "sent_bytes_per_second")
+    )
+    return Sample(now, cores, memory, received, sent, reading.restarts)

@@ -1,0 +1,259 @@
+"""Board: what all overviews share. It runs while somebody looks, and publishes each change of the cluster."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.errors import Unavailable
+from orchestra.base.records import dataclass
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.cards import allocatable_of
+from orchestra.control.insight.cluster_index import Census
+from orchestra.control.insight.sources import Masters, Sources
+from orchestra.objects import kinds
+from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.masters import master_findings
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core, storage
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.insight.route_checks.monitor import SiteMonitor, SiteProblem
+
+LOADS_SECONDS: Final = 5.0
+# What no cache tells of, such as a master that has stopped, is looked at this often.
+_TICK_SECONDS: Final = 1.0
+# Changes that come closer together are published together.
+_APART_SECONDS: Final = 0.04
+_APART_SECONDS_MAX: Final = 2.0
+# After work of some length the board rests for this many times as long, which bounds its share of a core.
+_REST: Final = 20
+# So much rest may be taken in advance, which lets a short burst of work delay nothing.
+_BURST_SECONDS: Final = 5.0
+# A page that is loaded again finds the census still there.
+_LINGER_SECONDS: Final = 60.0
+# The findings about more machines than this are made in a thread.
+_FEW_MACHINES: Final = 200
+_MACHINES: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
+
+
+@dataclass(frozen=True, slots=True)
+class Machines:
+    """What the doctor finds in nodes and volumes, and the room of the nodes that are ready."""
+
+    of_nodes: Sequence[Finding] = ()
+    of_volumes: Sequence[Finding] = ()
+    allocatable: pb.Amounts | None = None
+
+
+def _examined(nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]) -> Machines:
+    rooms = [allocatable_of(node) for node in nodes if is_ready(node)]
+    total = {
+        field: sum(getattr(room, field) for room in rooms) for field in ("cores", "memory_bytes", "pods")
+    }
+    by_name = sorted(nodes, key=lambda node: node.metadata.name)
+    return Machines(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
+
+
+class Board:
+    """One for each term of a leader. Give `run` to a supervisor."""
+
+    def __init__(self, sources: Sources, masters: Masters, objects: ObjectStore) -> None:
+        self._objects = objects
+        self._clock = objects.clock
+        self._sources = sources
+        self._hub = sources.hub
+        self._sites: SiteMonitor | None = None
+        self._masters = masters
+        self.census = Census(self._hub.informers, self._clock)
+        self.machines = Machines()
+        self.masters: Sequence[pb.Master] = ()
+        self.master_findings: Sequence[Finding] = ()
+        self.backup_time: int | None = None
+        # The time of the state, and what all nodes use. That is renewed with each beat, every LOADS_SECONDS.
+        self.now = 0.0
+        self.used = pb.Amounts()
+        self.beats = 0
+        # The summaries of this state, which overviews with the same namespace and rights share.
+        self.summaries: dict[object, pb.Summary] = {}
+        # Overviews add the processor time that they take, so that the board rests for theirs too.
+        self.spent_seconds = 0.0
+        self._rested_at = -_BURST_SECONDS
+        self._viewers = 0
+        self._is_wanted = asyncio.Event()
+        # It is done once the state has changed. Its result says whether the board still runs.
+        self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._is_current = self._has_ended = False
+        self._examined = -1
+
+    async def states(self) -> AsyncGenerator[None, None]:
+        """Yields when the state is first known, and after each change. Raises: Unavailable at the end."""
+        self._viewers += 1
+        self._is_wanted.set()
+        try:
+            # The first state is made after the call has begun, so that a caller finds its own writes.
+            await (await self._site_monitor()).catch_up()
+            self.census.changed.set()
+            awaited = self._next
+            while not self._has_ended and await asyncio.shield(awaited):
+                # A change that comes while the reader is busy completes this one.
+                awaited = self._next
+                if self._is_current:
+                    yield
+        finally:
+            self._viewers -= 1
+        raise Unavailable("this master leads no more; retry", retry_after_ms=100)
+
+    async def run(self) -> None:
+        """Keeps a census whenever somebody looks, until it is cancelled."""
+        self._has_ended = False
+        try:
+            while True:
+                await self._is_wanted.wait()
+                async with Supervisor("overview", rng=self._objects.rng) as tasks:
+                    with contextlib.ExitStack() as stack:
+                        await self._follow_gateways(tasks)
+                        await self.census.follow(stack)
+                        tasks.start("findings", self._examine_many)
+                        tasks.start("sites", (await self._site_monitor()).run)
+                        await self._publish_changes()
+                # A viewer may have come while the tasks were ending.
+                if not self._viewers:
+                    self._is_wanted.clear()
+                self._forget()
+        finally:
+            self._has_ended = True
+            self._forget()
+            self._publish(is_running=False)
+
+    async def _follow_gateways(self, tasks: Supervisor) -> None:
+        module = await import_in_thread("orchestra.control.insight.gateway_routes")
+        routes = module.GatewayRoutes(self._objects, self.census.outdate_addresses)
+        self.census.gateway_urls = routes.urls
+        tasks.start("gateways", routes.run)
+        await routes.synced.wait()
+
+    async def _site_monitor(self) -> "SiteMonitor":
+        module = await import_in_thread("orchestra.control.insight.route_checks.monitor")
+        if self._sites is None:
+            self._sites = module.SiteMonitor(self._sources, self._clock)
+        return self._sites
+
+    @property
+    def site_problems(self) -> "Mapping[str, Sequence[SiteProblem]]":
+        """The problems of Ingresses, routes and Services by namespace. The entry "" has all."""
+        return {} if self._sites is None else self._sites.problems
+
+    def _forget(self) -> None:
+        self._sites = None
+        self.census.clear()
+        self.census = Census(self._hub.informers, self._clock)
+        self._is_current = False
+        self._examined = -1
+
+    def _publish(self, *, is_running: bool = True) -> None:
+        self._next.set_result(is_running)
+        self._next = asyncio.get_running_loop().create_future()
+
+    async def _publish_changes(self) -> None:
+        loop = asyncio.get_running_loop()
+        wanted_at = loop.time()
+        ticked_at = -_TICK_SECONDS
+        beat_at = -LOADS_SECONDS
+        published: tuple[object, ...] = ()
+        while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
+            wanted_at = loop.time() if self._viewers else wanted_at
+            began = time.thread_time()
+            has_changed = await self.census.settle()
+            # The first pass is long, and no reason to rest.
+            self.spent_seconds += (time.thread_time() - began) * self._is_current
+            if not (self._is_current and self._has_many_machines):
+                await self._examine()
+            if loop.time() >= ticked_at + _TICK_SECONDS:
+                ticked_at = loop.time()
+                await self._look_at_masters()
+            if is_beat := loop.time() >= beat_at + LOADS_SECONDS:
+                beat_at, self.beats, self.used = loop.time(), self.beats + 1, self._used_by_all()
+            if has_changed or is_beat or published != self._beside_the_census:
+                self._is_current = True
+                self.summaries = {}
+                published = self._beside_the_census
+                self.now = self._clock.wall_ns() / NS_PER_SECOND
+                self._publish()
+                await self._rest()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_TICK_SECONDS):
+                    await self.census.changed.wait()
+
+    async def _rest(self) -> None:
+        """Waits between two states: briefly, unless the overviews keep taking more than their share."""
+        await asyncio.sleep(_APART_SECONDS)
+        now = asyncio.get_running_loop().time()
+        earned = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
+        self._rested_at = min(earned, now + _APART_SECONDS_MAX)
+        self.spent_seconds = 0.0
+        await asyncio.sleep(self._rested_at - now)
+
+    @property
+    def _beside_the_census(self) -> tuple[object, ...]:
+        return self.machines, self.masters, self.master_findings, self.backup_time, self.site_problems
+
+    @property
+    def _has_many_machines(self) -> bool:
+        return sum(len(self._hub.informers.of(kind)) for kind in _MACHINES) > _FEW_MACHINES
+
+    async def _examine(self) -> None:
+        """Renews the findings about machines, if those have changed."""
+        if self._examined != (version := self.census.machines_version):
+            nodes, volumes = (self._hub.informers.of(kind).list() for kind in _MACHINES)
+            self.machines = await compute_in_thread_if(
+                self._has_many_machines, lambda: _examined(nodes, volumes), "insight"
+            )
+            self._examined = version
+
+    async def _examine_many(self) -> None:
+        """Examines a large cluster beside the publishing, which it would hold up for a second or more."""
+        loop = asyncio.get_running_loop()
+        while True:
+            began = loop.time()
+            if self._is_current and self._has_many_machines:
+                await self._examine()
+            await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _REST))
+
+    async def _look_at_masters(self) -> None:
+        members = self._masters.members()
+        self.master_findings = list(master_findings(members, {}))
+        self.masters = [
+            pb.Master(
+                name=each.name or each.id, address=each.api_address, leads=each.leader, state=_state(each)
+            )
+            for each in sorted(members, key=lambda member: member.name)
+        ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+        if self._masters.last_backup is not None:
+            self.backup_time = await self._masters.last_backup()
+
+    def used_on(self, node: str) -> pb.Amounts | None:
+        """Returns what a node uses by its last heartbeat, or None while it sends none."""
+        beat = self._hub.usage(node)
+        return beat and pb.Amounts(cores=beat.cpu_millis / 1000, memory_bytes=beat.memory_bytes)
+
+    def _used_by_all(self) -> pb.Amounts:
+        beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
+        cores = sum(it.cpu_millis for it in beats) / 1000
+        memory = sum(it.memory_bytes for it in beats)
+        return pb.Amounts(cores=cores, memory_bytes=memory)
+
+
+def _state(member: api.ClusterMember) -> pb.State.ValueType:
+    if member.problem or not member.started or (member.HasField("active") and not member.active):
+        return pb.BAD
+    return pb.BUSY if member.learner else pb.WELL

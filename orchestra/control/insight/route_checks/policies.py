@@ -1,0 +1,81 @@
+"""Checks whether NetworkPolicies let the proxy reach a pod. `services` calls it for the backends of rules."""
+
+from functools import cached_property, partial
+from typing import Final
+
+from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.control.insight.permissions import listing
+from orchestra.control.insight.route_checks.observations import Observation
+from orchestra.control.insight.sources import Sources
+from orchestra.control.scheduling.advice.formatting import some
+from orchestra.objects import kinds
+from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
+from orchestra.objects.traffic.selecting import PolicySelections
+from orchestra.objects.traffic.verdicts import Connection, Reason, World
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+
+# A larger NetworkPolicy is evaluated in a thread.
+_SMALL_POLICY_BYTES: Final = 16 << 10
+# A pod that more policies select is not checked.
+_POLICIES_MAX: Final = 100
+_ADVICE: Final = (
+    "Allow that port from the pods `app.kubernetes.io/name=orchestra-proxy` of the namespace kube-system, "
+    "which stand for the proxy."
+)
+
+
+class ProxyPolicies:
+    """One look at the policies. It remembers their selectors, so make a new one for each look."""
+
+    def __init__(self, sources: Sources) -> None:
+        self._sources = sources
+        self._informers = sources.hub.informers
+        self._policies = self._informers.of(kinds.NETWORK_POLICY)
+        self._selections: dict[str, PolicySelections] = {}
+
+    async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
+        """Returns the fault if the policies close a TCP port of a pod to the proxy, or None."""
+        namespace = pod.metadata.namespace
+        names = sorted((await self._selections_of(namespace)).of(pod))
+        if not names or len(names) > _POLICIES_MAX or not own_addresses(pod):
+            return None
+        connection = Connection(self._proxy, pod_end(pod), "TCP", port, 6 if ":" in address else 4)
+        system = self._informers.find(kinds.NAMESPACE, "", SYSTEM)
+        isolating = []
+        # Policies only add up, so they can be evaluated one at a time.
+        for name in names:
+            await yield_if_due(for_response=True)
+            if (policy := self._policies.get(namespace, name)) is None:
+                continue
+            judge = partial(World([policy], (), () if system is None else [system]).verdict, connection)
+            verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, judge, "insight")
+            if verdict.ingress.reason is Reason.ALLOWED:
+                return None
+            if verdict.ingress.reason is Reason.DENIED:
+                isolating.append(name)
+        if not isolating:
+            return None
+        which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
+        text = f"No rule of the {which} {some(isolating)} lets the proxy reach port {port} of its pods."
+        return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
+
+    async def _selections_of(self, namespace: str) -> PolicySelections:
+        if namespace not in self._selections:
+            selections = self._selections[namespace] = PolicySelections()
+            for name in self._policies.names(namespace):
+                await yield_if_due(for_response=True)
+                selections.policy_changed(None, self._policies.get(namespace, name))
+        return self._selections[namespace]
+
+    @cached_property
+    def _proxy(self) -> End:
+        """A node's proxy with its addresses, which a policy may allow by an ipBlock."""
+        edge = self._sources.edge()
+        chosen = [] if edge is None else edge.proxies.chosen
+        for name in chosen:
+            node = self._informers.find(kinds.NODE, "", name)
+            if node is not None and node.spec.podCIDRs:
+                return next(node_ends(node), PROXY_END)
+        return PROXY_END

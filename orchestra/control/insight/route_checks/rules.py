@@ -1,0 +1,175 @@
+"""The rules of Ingresses, HTTPRoutes and GRPCRoutes in one form, and the choice of those for a URL.
+
+The diagnosis reads the objects themselves and not the proxy's table, because it also has to find the rules
+that are not served.
+"""
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from itertools import islice
+from typing import Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from orchestra.base.errors import BadRequest
+from orchestra.control.edge.gateways.plans.hostnames import covers
+from orchestra.control.edge.gateways.plans.inputs import Json
+from orchestra.control.edge.ingress.translation import PATH_LENGTH_MAX, PATHS_MAX, is_pattern
+from orchestra.objects.network.ingress_annotations import settings_of
+from orchestra.objects.network.path_patterns import literal_prefix
+from orchestra.pb import networking
+
+_URL_CHARS_MAX: Final = 4096
+_SHOWN_PATH_CHARS_MAX: Final = 100
+
+
+class Backend(NamedTuple):
+    """A port of a Service, by its number or its name."""
+
+    namespace: str
+    service: str
+    port: int | str
+
+
+class PathType(Enum):
+    """How a rule compares paths."""
+
+    PREFIX = auto()
+    EXACT = auto()
+    PATTERN = auto()
+
+
+class Rule(NamedTuple):
+    """One path of an Ingress, or one match of a route's rule."""
+
+    # The host names as the object has them. "" stands for all.
+    hosts: tuple[str, ...]
+    path: str
+    path_type: PathType
+    # Empty if the proxy answers by itself, as with a redirect.
+    backends: tuple[Backend, ...]
+    # It also matches a method, headers or query parameters.
+    is_conditional: bool = False
+    # It is an Ingress's default backend, which comes after every path.
+    is_default: bool = False
+
+    def __str__(self) -> str:
+        if self.is_default:
+            return "The default backend"
+        path = self.path[:_SHOWN_PATH_CHARS_MAX]
+        if not self.hosts[0]:
+            return f"The path {path or '/'}"
+        return self.hosts[0] if path in ("", "/") else self.hosts[0] + path
+
+
+def rules_of_ingress(ingress: networking.Ingress) -> list[Rule]:
+    """Returns an Ingress's rules. Bound: the number of paths beyond which an Ingress is refused."""
+    settings = settings_of(ingress.metadata.annotations)
+
+    def backends(backend: networking.IngressBackend) -> tuple[Backend, ...]:
+        if settings.redirect is not None or not backend.HasField("service"):
+            return ()
+        service = backend.service
+        return (Backend(ingress.metadata.namespace, service.name, service.port.name or service.port.number),)
+
+    def rules() -> Iterator[Rule]:
+        for rule in ingress.spec.rules[:PATHS_MAX]:
+            for path in rule.ingressRuleValue.http.paths:
+                if is_pattern(path, settings):
+                    yield Rule((rule.host,), path.path, PathType.PATTERN, backends(path.backend))
+                elif path.pathType == "Exact":
+                    yield Rule((rule.host,), path.path, PathType.EXACT, backends(path.backend))
+                else:
+                    yield Rule(
+                        (rule.host,), path.path.removesuffix("/*"), PathType.PREFIX, backends(path.backend)
+                    )
+        if ingress.spec.HasField("defaultBackend"):
+            hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
+            yield Rule(hosts, "", PathType.PREFIX, backends(ingress.spec.defaultBackend), is_default=True)
+
+    return list(islice(rules(), PATHS_MAX))
+
+
+def rules_of_route(namespace: str, spec: Json) -> list[Rule]:
+    """Returns the rules of an HTTPRoute or a GRPCRoute. Raises what a malformed spec causes."""
+    hosts = tuple(str(each) for each in spec.get("hostnames") or ("",))
+    types = {"Exact": PathType.EXACT, "RegularExpression": PathType.PATTERN}
+    rules = []
+    for rule in spec.get("rules", ()):
+        backends = tuple(
+            Backend(str(each.get("namespace") or namespace), str(each["name"]), int(each.get("port", 0)))
+            for each in rule.get("backendRefs", ())
+            if not each.get("group") and each.get("kind", "Service") == "Service" and each.get("weight", 1)
+        )
+        for match in rule.get("matches") or [{}]:
+            path = match.get("path", {})
+            path_type = types.get(path.get("type"), PathType.PREFIX)
+            is_conditional = any(match.get(each) for each in ("method", "headers", "queryParams"))
+            rules.append(Rule(hosts, str(path.get("value", "/")), path_type, backends, is_conditional))
+            if len(rules) == PATHS_MAX:
+                return rules
+    return rules
+
+
+class Url(NamedTuple):
+    """What a user asks about."""
+
+    host: str
+    # Decoded. It is "" if the question is about all paths of the host.
+    path: str
+
+    def __str__(self) -> str:
+        return self.host + self.path
+
+
+def parse_url(text: str) -> Url:
+    """Parses a URL, whose scheme, port and path may be missing. Raises: BadRequest."""
+    if len(text) > _URL_CHARS_MAX:
+        raise BadRequest(f"a URL has at most {_URL_CHARS_MAX} characters")
+    try:
+        parts = urlsplit(text if "://" in text else f"//{text}")
+        host = (parts.hostname or "").removesuffix(".").encode("idna").decode()
+    except ValueError:
+        host = ""
+    if not host:
+        raise BadRequest(f'"{text[:100]}" is neither a host name nor a URL')
+    return Url(host, unquote(parts.path))
+
+
+def host_rank(name: str, host: str, *, one_label: bool) -> int | None:
+    """Returns how closely a rule's host name fits a host, where more is closer, or None if it does not.
+
+    With `one_label`, a wildcard stands for exactly one label, as in an Ingress.
+    """
+    if name == host:
+        return _URL_CHARS_MAX
+    if name and one_label and name != f"*.{host.partition('.')[2]}":
+        return None
+    return len(name) if covers(name, host) else None
+
+
+class Fit(NamedTuple):
+    """How a rule fits a URL."""
+
+    # The rule with the highest rank gets the request.
+    rank: tuple[int, ...]
+    # False if that depends on more than the diagnosis evaluates: a pattern, a method or headers.
+    is_certain: bool
+
+
+def fit_of(rule: Rule, rank_of_host: int, path: str) -> Fit | None:
+    """Returns how a rule whose host fits fits a path, or None if it does not match the path."""
+    if not path:
+        return Fit((rank_of_host,), is_certain=True)
+    if rule.path_type is PathType.PATTERN:
+        prefix = literal_prefix(rule.path[:PATH_LENGTH_MAX])
+        matches = path.lower().startswith(prefix.lower())
+    elif rule.path_type is PathType.EXACT:
+        prefix = unquote(rule.path)
+        matches = path == prefix
+    else:
+        prefix = unquote(rule.path).rstrip("/")
+        matches = f"{path}/".startswith(f"{prefix}/")
+    if not matches:
+        return None
+    rank = rank_of_host, not rule.is_default, rule.path_type is PathType.EXACT, len(prefix.rstrip("/"))
+    return Fit(rank, rule.path_type is not PathType.PATTERN and not rule.is_conditional)

@@ -1,0 +1,351 @@
+"""Checks whether a port of a Service leads to a pod that accepts connections.
+
+The monitor and the explanations each make one ServiceChecks for one look at the leader's caches. It goes by
+the EndpointSlices, as the proxy and the nodes do, and looks at pods only to find the cause of a fault.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import field, replace
+from itertools import islice
+from typing import Final, NamedTuple, TypeVar
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.records import dataclass
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.insight import health
+from orchestra.control.insight.formatting import command, sentence
+from orchestra.control.insight.permissions import listing
+from orchestra.control.insight.refs import Name
+from orchestra.control.insight.route_checks import target_ports
+from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
+from orchestra.control.insight.route_checks.policies import ProxyPolicies
+from orchestra.control.insight.route_checks.rules import Backend
+from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
+from orchestra.control.insight.sources import Sources
+from orchestra.control.scheduling.advice.formatting import counted
+from orchestra.objects import kinds
+from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.network.dns_service import is_served_by_nodes
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.traffic.indexes import LabelIndex
+from orchestra.objects.workloads.rollouts import progress_of
+from orchestra.objects.workloads.scale_to_zero import wakes, waking_replicas
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.informer import Informers, Key
+
+T = TypeVar("T")
+
+# The built-in kinds whose caches the checks of sites read.
+_CHECKED_KINDS: Final = (
+    kinds.INGRESS,
+    kinds.INGRESS_CLASS,
+    kinds.SERVICE,
+    kinds.ENDPOINT_SLICE,
+    kinds.POD,
+    kinds.NETWORK_POLICY,
+    kinds.NAMESPACE,
+    kinds.NODE,
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+)
+# The sockets of at most so many pods of a Service are read.
+SAMPLE_MAX: Final = 8
+# At most so many of a Service's pods are judged, and so many of its ports are checked.
+_PODS_MAX: Final = 500
+_PORTS_MAX: Final = 1000
+_WORKLOADS: Final = kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET
+
+
+class _Endpoint(NamedTuple):
+    """A ready endpoint that is a pod of the Service's namespace."""
+
+    pod: str
+    address: str
+    # The number of each of its ports, by the name of the Service's port.
+    ports: dict[str, int]
+
+
+@dataclass(slots=True)
+class _Endpoints:
+    """The ready endpoints of a Service, in one IP family."""
+
+    # How many each port has, by the port's name.
+    counts: dict[str, int] = field(default_factory=dict)
+    sample: list[_Endpoint] = field(default_factory=list)
+    # The Service's pods may sleep, and a connection wakes them.
+    wakes: bool = False
+    # If no pod is ready: why not, once a check has asked. All ports share it.
+    verdict: Observation | None = None
+
+
+async def wait_for_caches(informers: Informers) -> None:
+    """Waits for the caches that the checks read. Each starts at its first use, and is empty until synced."""
+    for kind in _CHECKED_KINDS:
+        await informers.of(kind).synced.wait()
+
+
+class ServiceChecks:
+    """One look at the Services. It remembers its results, so make a new one for each look."""
+
+    def __init__(self, sources: Sources, sockets: SocketCache, now_ns: int) -> None:
+        self._sources = sources
+        self._informers = sources.hub.informers
+        self._sockets = sockets
+        self._policies = ProxyPolicies(sources)
+        self._now_ns = now_ns
+        self._slices = self._informers.of(kinds.ENDPOINT_SLICE)
+        self._slices.add_index(BY_SERVICE, service_of)
+        self._endpoints: dict[Key, _Endpoints] = {}
+        self._backends: dict[tuple[Backend, bool], Observation] = {}
+        # By namespace: its workloads, by the labels of their templates.
+        self._workloads: dict[str, LabelIndex[Name]] = {}
+
+    async def pods_to_probe(self, service: core.Service) -> list[PodId]:
+        """Returns the pods whose sockets the checks of a Service look for in the SocketCache."""
+        sample = self._ready_pods(service, await self._endpoints_of(service))
+        return [PodId(pod.spec.nodeName, pod.metadata.uid) for pod, _ in sample]
+
+    async def judged_pods(self, service: core.Service) -> list[tuple[core.Pod, health.Verdict]]:
+        """Returns the first pods that a Service selects, each with its verdict."""
+        namespace = service.metadata.namespace
+        judged = []
+        if service.spec.selector and service.spec.type != "ExternalName":
+            names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
+            for name in list(islice(names, _PODS_MAX)):
+                await yield_if_due(for_response=True)
+                if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
+                    judged.append((pod, health.of_pod(pod, self._now_ns)))
+        return judged
+
+    async def of_service(self, service: core.Service) -> list[Observation]:
+        """Checks a Service by itself, whether or not a route leads to it. The worst observation is first.
+
+        Charts often declare a port or a whole Service that nothing uses, so some faults are warnings here.
+        """
+        found = [await self._of_port(service, port) for port in service.spec.ports[:_PORTS_MAX]]
+        if not found:
+            found = [await self._of_port(service, None)]
+        is_exposed = service.spec.type in ("NodePort", "LoadBalancer")
+        has_working_port = any(each.state == pb.WELL for each in found)
+        # A headless Service often only gives pods their names, and an operator's may wait for a role.
+        is_auxiliary = service.spec.clusterIP == "None" or bool(service.metadata.ownerReferences)
+
+        def weighed(each: Observation) -> Observation:
+            is_optional = (each.cause is Cause.SELECTOR and not is_exposed) or (
+                each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
+            )
+            if each.is_problem and is_optional:
+                return replace(each, state=pb.BUSY, is_minor=is_auxiliary)
+            return each
+
+        return worst_first(map(weighed, found))
+
+    async def of_backend(self, backend: Backend, *, is_proxied: bool) -> Observation:
+        """Checks the backend of a rule. `is_proxied` says that the requests come from Orchestra's proxy."""
+        await yield_if_due(for_response=True)
+        if (known := self._backends.get((backend, is_proxied))) is None:
+            found = await self._of_backend(backend, is_proxied)
+            if found.cause is Cause.SCALED_TO_ZERO:
+                # It may be intended, but the route answers 503.
+                found = replace(found, state=pb.BUSY)
+            known = replace(found, needs=(listing(kinds.SERVICE, backend.namespace), *found.needs))
+            self._backends[backend, is_proxied] = known
+        return known
+
+    async def _of_backend(self, backend: Backend, is_proxied: bool) -> Observation:
+        service = self._informers.find(kinds.SERVICE, backend.namespace, backend.service)
+        if service is None:
+            return Observation(pb.BAD, "It does not exist.", advice="Create it, or correct its name.")
+        ports = [port for port in service.spec.ports[:_PORTS_MAX] if port.protocol in ("", "TCP")]
+        port = next((each for each in ports if backend.port in (each.port, each.name)), None)
+        if port is None and not (service.spec.type == "ExternalName" and isinstance(backend.port, int)):
+            if len(service.spec.ports) > _PORTS_MAX:
+                return Observation(pb.WELL, f"Only its first {_PORTS_MAX} ports are checked.")
+            return target_ports.missing_port(backend.port, ports)
+        found = await self._of_port(service, port)
+        if is_proxied and port is not None and found.state != pb.BAD:
+            return await self._blocking_policies(service, port) or found
+        return found
+
+    async def _of_port(self, service: core.Service, port: core.ServicePort | None) -> Observation:
+        """Checks one port, or with None a Service that has no ports."""
+        await yield_if_due(for_response=True)
+        namespace = service.metadata.namespace
+        if service.spec.type == "ExternalName":
+            return Observation(
+                pb.WELL, f"It is another name for {service.spec.externalName}, which is not checked."
+            )
+        if is_served_by_nodes(service):
+            return Observation(pb.WELL, "It needs no endpoints: each node's own DNS server answers for it.")
+        endpoints = await self._endpoints_of(service)
+        count = 0 if port is None else endpoints.counts.get(port.name, 0)
+        if not service.spec.selector:
+            needs = (listing(kinds.ENDPOINT_SLICE, namespace),)
+            if port is None:
+                return Observation(pb.WELL, "It has neither a selector nor ports.")
+            if count:
+                return Observation(
+                    pb.WELL, f"Its port {port.port} has {counted(count, 'ready endpoint')}.", needs
+                )
+            named = f'the port name "{port.name}"' if port.name else "a port without a name"
+            text = f"It has no selector, and no EndpointSlice has a ready endpoint with {named}."
+            return Observation(pb.BAD, text, needs, "Give it a selector, or an EndpointSlice.")
+        sample = list(self._ready_pods(service, endpoints))
+        if not sample:
+            return await self._without_ready_pods(service, endpoints)
+        needs = (listing(kinds.POD, namespace),)
+        if port is None:
+            return Observation(pb.WELL, "It has ready pods.", needs)
+        if not count:
+            return self._without_port(service, port, sample[0][0])
+        text = f"Its port {port.port} leads to {counted(count, 'ready pod')}."
+        if port.protocol not in ("", "TCP"):
+            return Observation(pb.WELL, text, needs)
+        probed = []
+        for pod, endpoint in sample:
+            measured = self._sockets.get(PodId(pod.spec.nodeName, pod.metadata.uid))
+            if measured is not None and port.name in endpoint.ports:
+                probed.append(target_ports.Probed(pod, endpoint.address, endpoint.ports[port.name], measured))
+        if not probed:
+            text += " Whether they listen on the targetPort is unknown, because no agent has said so."
+        return target_ports.not_listening(service, port, probed) or Observation(pb.WELL, text, needs)
+
+    def _without_port(self, service: core.Service, port: core.ServicePort, pod: core.Pod) -> Observation:
+        """Explains a port that the slices lack although they have ready pods."""
+        if target_ports.is_declared(port, pod):
+            return Observation(pb.BUSY, f"Its port {port.port} is about to get its endpoints.", is_minor=True)
+        return target_ports.unknown_name(service, port, pod)
+
+    async def _endpoints_of(self, service: core.Service) -> _Endpoints:
+        key = service.metadata.namespace, service.metadata.name
+        if (known := self._endpoints.get(key)) is not None:
+            return known
+        by_family: dict[str, _Endpoints] = {}
+        may_sleep = False
+        async for found in self._slices.each_in(BY_SERVICE, "/".join(key)):
+            may_sleep = may_sleep or wakes([found])
+            ready = [
+                it for it in found.endpoints if it.conditions.ready or not it.conditions.HasField("ready")
+            ]
+            if not ready:
+                continue
+            endpoints = by_family.setdefault(found.addressType, _Endpoints())
+            ports = {each.name: each.port for each in found.ports if each.port}
+            for name in ports:
+                endpoints.counts[name] = endpoints.counts.get(name, 0) + len(ready)
+            for each in _spread(ready):
+                if each.targetRef.kind == "Pod" and each.targetRef.namespace == key[0] and each.addresses:
+                    endpoints.sample.append(_Endpoint(each.targetRef.name, each.addresses[0], ports))
+        families = [*service.spec.ipFamilies, *sorted(by_family)]
+        known = next((by_family[each] for each in families if each in by_family), _Endpoints())
+        known.sample = _spread(known.sample)
+        known.wakes = may_sleep
+        self._endpoints[key] = known
+        return known
+
+    def _ready_pods(
+        self, service: core.Service, endpoints: _Endpoints
+    ) -> Iterator[tuple[core.Pod, _Endpoint]]:
+        """Yields the sample's pods. With publishNotReadyAddresses, a ready endpoint may be an unready pod."""
+        if service.spec.selector:
+            for endpoint in endpoints.sample:
+                pod = self._informers.find(kinds.POD, service.metadata.namespace, endpoint.pod)
+                if pod is not None and is_ready(pod):
+                    yield pod, endpoint
+
+    async def _without_ready_pods(self, service: core.Service, endpoints: _Endpoints) -> Observation:
+        if endpoints.verdict is None:
+            endpoints.verdict = await self._judge_pods(service, may_sleep=endpoints.wakes)
+        return endpoints.verdict
+
+    async def _judge_pods(self, service: core.Service, *, may_sleep: bool) -> Observation:
+        needs = (listing(kinds.POD, service.metadata.namespace),)
+        judged = await self.judged_pods(service)
+        verdicts = [verdict for _, verdict in judged]
+        present = {verdict.state for verdict in verdicts}
+        if pb.WELL in present:
+            return Observation(pb.BUSY, "Its pods are about to become its endpoints.", needs, is_minor=True)
+        if pb.BAD in present:
+            status = next(each.status for each in verdicts if each.state == pb.BAD)
+            return Observation(pb.BAD, f"None of its pods is ready ({status}), so it answers nobody.", needs)
+        if may_sleep:
+            return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", needs)
+        if pb.BUSY in present:
+            since_ns = min(health.unready_since_ns(pod) for pod, its in judged if its.state == pb.BUSY)
+            is_recent = self._now_ns < since_ns + GRACE_NS
+            text = "None of its pods is ready yet, so it answers nobody."
+            return Observation(pb.BUSY, text, needs, is_minor=is_recent)
+        if workloads := await self._workloads_of(service):
+            return _without_pods(workloads)
+        labels = ",".join(f"{key}={value}" for key, value in sorted(service.spec.selector.items()))
+        which = "No running pod" if present else "No pod"
+        text = f"{which} has the labels `{labels[:300]}`, so it answers nobody."
+        is_recent = (
+            pb.LEAVING in present or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
+        )
+        advice = "Compare its selector with the labels of the pods."
+        line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
+        return Observation(
+            pb.BUSY if is_recent else pb.BAD, text, needs, advice, line, is_recent, Cause.SELECTOR
+        )
+
+    async def _workloads_of(self, service: core.Service) -> list[UntypedObject]:
+        """Returns the first workloads whose pods a Service would select."""
+        namespace = service.metadata.namespace
+        if (index := self._workloads.get(namespace)) is None:
+            index = self._workloads[namespace] = LabelIndex[Name]()
+            for kind in _WORKLOADS:
+                for name in self._informers.of(kind).names(namespace):
+                    await yield_if_due(for_response=True)
+                    if (found := self._informers.find(kind, namespace, name)) is not None:
+                        index.add(Name.of(found), namespace, dict(found.spec.template.metadata.labels))
+        selector = selector_from_map(service.spec.selector)
+        workloads = []
+        for each in index.candidates(namespace, selector)[:_PODS_MAX]:
+            await yield_if_due(for_response=True)
+            found = self._informers.find(each.workload, namespace, each.name) if each.workload else None
+            if found is not None and selector.matches(found.spec.template.metadata.labels):
+                workloads.append(found)
+        return workloads
+
+    async def _blocking_policies(self, service: core.Service, port: core.ServicePort) -> Observation | None:
+        for pod, endpoint in self._ready_pods(service, await self._endpoints_of(service)):
+            if port.name in endpoint.ports:
+                return await self._policies.check(pod, endpoint.address, endpoint.ports[port.name])
+        return None
+
+
+def _spread(items: Sequence[T]) -> list[T]:
+    """Returns up to SAMPLE_MAX items from all over a list, so that a sample has old and new pods."""
+    count = min(len(items), SAMPLE_MAX)
+    return [items[index * len(items) // count] for index in range(count)]
+
+
+def _without_pods(workloads: Sequence[UntypedObject]) -> Observation:
+    """Explains a Service whose selector fits these workloads, although none of them has a pod."""
+    workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
+    name = Name.of(workload)
+    what = f"The {name.kind} {name.name}"
+    needs = (listing(kind_of(workload), name.namespace),)
+    if refusal := health.refusal_of(workload):
+        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", needs)
+    if progress_of(workload).wanted:
+        return Observation(pb.BUSY, f"{what} is about to create its pods.", needs, is_minor=True)
+    if waking_replicas(workload):
+        return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", needs)
+    if kind_of(workload) is kinds.DAEMON_SET:
+        return Observation(
+            pb.IDLE,
+            f"{what} wants a pod on no node, so it answers nobody.",
+            needs,
+            cause=Cause.SCALED_TO_ZERO,
+        )
+    text = f"{what} is scaled to zero, so it answers nobody."
+    line = command("scale", name, "--replicas=1")
+    return Observation(
+        pb.IDLE, text, needs, "Scale it up, unless that is intended.", line, cause=Cause.SCALED_TO_ZERO
+    )

@@ -1,0 +1,147 @@
+"""Says in sentences why a Service's port or its targetPort leads nowhere, and which value would work.
+
+`services` calls it.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from orchestra.control.insight.formatting import command
+from orchestra.control.insight.permissions import listing
+from orchestra.control.insight.refs import Name
+from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation
+from orchestra.control.insight.route_checks.sockets import Measured
+from orchestra.control.scheduling.advice.formatting import some
+from orchestra.objects import intstr, kinds
+from orchestra.objects.pods.network import lasting_ports
+from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.traffic.peers import named_ports, shortest
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+
+_PORTS_COMPARED_MAX: Final = 100
+
+
+class Probed(NamedTuple):
+    """A ready endpoint, with the sockets of its pod."""
+
+    pod: core.Pod
+    address: str
+    port: int
+    measured: Measured
+
+    @property
+    def open_ports(self) -> list[int]:
+        """The ports that accept connections at the endpoint's address."""
+        accepting = shortest(self.address), "::" if ":" in self.address else "0.0.0.0"
+        return sorted({each.port for each in self.measured.sockets if each.address in accepting})
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether a container had only just started when the sockets were read."""
+        statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
+        started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
+        return self.measured.time_ns < started_ns + GRACE_NS
+
+
+def target_of(port: core.ServicePort) -> int | str:
+    """Returns the number or the name of the pods' port."""
+    return (intstr.value_of(port.targetPort) if port.HasField("targetPort") else 0) or port.port
+
+
+def missing_port(wanted: int | str, ports: Sequence[core.ServicePort]) -> Observation:
+    """Returns the fault of a rule that names a port which is not among its Service's TCP ports."""
+    has = some([f"{each.port} ({each.name})" if each.name else str(each.port) for each in ports])
+    text = f"It has no TCP port {wanted}, only {has}." if has else "It has no TCP port."
+    advice = "Name one of its ports in the rule."
+    if meant := [each.port for each in ports if target_of(each) == wanted]:
+        advice = f"Name the Service's port {meant[0]} in the rule, not its targetPort."
+    return Observation(pb.BAD, text, advice=advice)
+
+
+def is_declared(port: core.ServicePort, pod: core.Pod) -> bool:
+    """Whether a port's target is a number, or a name that one of the pod's containers or sidecars has."""
+    target = target_of(port)
+    return isinstance(target, int) or (port.protocol or "TCP", target) in named_ports(pod)
+
+
+def unknown_name(service: core.Service, port: core.ServicePort, pod: core.Pod) -> Observation:
+    """Returns the fault of a port whose targetPort is a name that no ready pod has. `pod` is one of them."""
+    protocol = port.protocol or "TCP"
+    names = [name for its_protocol, name in named_ports(pod) if its_protocol == protocol]
+    known = f"Their {protocol} ports are named {some(names)}." if names else "They name no such port."
+    text = (
+        f'Its port {port.port} has the targetPort "{target_of(port)}", but no container of its pods has a '
+        f"{protocol} port of that name. {known}"
+    )
+    advice, line = _change(service, port, names or _declared(pod, protocol))
+    needs = (listing(kinds.POD, service.metadata.namespace),)
+    return Observation(pb.BAD, text, needs, advice, line, cause=Cause.TARGET_PORT)
+
+
+def not_listening(
+    service: core.Service, port: core.ServicePort, probed: Sequence[Probed]
+) -> Observation | None:
+    """Returns the fault of a TCP port on whose target some of the probed pods do not listen, or None."""
+    closed = [each for each in probed if each.port not in each.open_ports]
+    if not closed:
+        return None
+    first = min(closed, key=lambda each: each.is_starting)
+    name = first.pod.metadata.name
+    who = f"the pod {name}"
+    if len(probed) > 1:
+        who += f" ({len(closed)} of the {len(probed)} pods that were checked)"
+    target = target_of(port)
+    text = f"Its port {port.port} has the targetPort {target}"
+    if target != first.port:
+        text += f", which is {first.port}"
+        text += " on the pod's node" if first.measured.is_shared else ""
+    bound = [each.address for each in first.measured.sockets if each.port == first.port]
+    line = ""
+    if bound:
+        wildcard = "::" if ":" in first.address else "0.0.0.0"
+        text += f", but {who} listens there only on {some(bound)}, and not on its address {first.address}."
+        advice = f"Make the application listen on {wildcard}."
+    elif first.measured.is_shared:
+        # The other sockets belong to the node and to other pods, so they are not for this caller.
+        text += f", but nothing listens there in {who}, which shares its node's network."
+        declared = _declared(first.pod, "TCP")
+        if target in declared or isinstance(target, str):
+            advice = "Make the application listen on the port that the node gives it, as in $PORT."
+        else:
+            advice, line = _change(service, port, declared)
+    else:
+        ports = first.open_ports
+        text += f", but nothing listens there in {who}. "
+        text += f"That pod listens on {some([*map(str, ports)])}." if ports else "It has no open TCP port."
+        advice, line = _change(service, port, ports)
+    state = pb.BAD
+    if first.is_starting:
+        state = pb.BUSY
+        text += " The pod has only just started."
+    elif _may_redirect(first.pod):
+        state = pb.BUSY
+        text += " That is no fault if the pod redirects the port with firewall rules of its own."
+    needs = (listing(kinds.POD, service.metadata.namespace),)
+    return Observation(state, text, needs, advice, line, first.is_starting, Cause.TARGET_PORT, name)
+
+
+def _declared(pod: core.Pod, protocol: str) -> list[int]:
+    return [port.containerPort for port in lasting_ports(pod.spec) if (port.protocol or "TCP") == protocol]
+
+
+def _may_redirect(pod: core.Pod) -> bool:
+    contexts = (each.securityContext for each in (*pod.spec.initContainers, *pod.spec.containers))
+    return any(each.privileged or "NET_ADMIN" in each.capabilities.add for each in contexts)
+
+
+def _change(service: core.Service, port: core.ServicePort, choices: Sequence[int | str]) -> tuple[str, str]:
+    """Returns the advice for a wrong targetPort, and a command if only one value is in question."""
+    taken = {target_of(each) for each in service.spec.ports[:_PORTS_COMPARED_MAX]}
+    free = [each for each in choices if each not in taken]
+    if len(free) != 1:
+        return "Set the targetPort to a port on which the application listens.", ""
+    patch = {"spec": {"ports": [{"port": port.port, "targetPort": free[0]}]}}
+    line = command("patch", Name.of(service), "-p", json.dumps(patch, separators=(",", ":")))
+    return f"Set the targetPort to {free[0]}.", line

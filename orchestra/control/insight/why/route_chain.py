@@ -1,0 +1,255 @@
+"""Extends the chain of causes upwards: from a URL through its rules and Services to the pods.
+
+`Term` makes one SiteChain for each question of the dashboard, `orchestra why` and `orchestra doctor`.
+The checks are those of control/insight/route_checks, which the overview runs too.
+"""
+
+import difflib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import NotFound
+from orchestra.control.agents.requests.usage import ANSWER_SECONDS
+from orchestra.control.insight.addresses import selects
+from orchestra.control.insight.permissions import Rights
+from orchestra.control.insight.refs import Name
+from orchestra.control.insight.route_checks.entry_points import Entry, EntryChecks, is_entry
+from orchestra.control.insight.route_checks.observations import Observation
+from orchestra.control.insight.route_checks.rules import Backend, Fit, Rule, Url, fit_of, host_rank, parse_url
+from orchestra.control.insight.route_checks.services import ServiceChecks
+from orchestra.control.insight.route_checks.sockets import SocketCache
+from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.why.chain import Advise, Chain
+from orchestra.control.scheduling.advice.formatting import counted, some
+from orchestra.objects import kinds
+from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.workloads.pod_owners import WORKLOADS
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.objects import ObjectStore
+
+# An explanation has at most so many entries, backends of each entry, and observations of each object.
+_SHOWN_MAX: Final = 6
+# A missing Service's name is compared with so many others.
+_NAMES_COMPARED_MAX: Final = 200
+# One explanation asks about a pod's sockets once, unless it takes longer than this.
+_SOCKETS_SECONDS: Final = 60.0
+
+
+class SiteChain(Chain):
+    """One explanation, of any object or of a URL."""
+
+    def __init__(self, objects: ObjectStore, sources: Sources, rights: Rights, advise: Advise) -> None:
+        super().__init__(objects, sources.hub.informers, rights, advise)
+        self._sockets = SocketCache(sources.hub, objects.clock)
+        self._services = ServiceChecks(sources, self._sockets, self._now_ns)
+        self._entries = EntryChecks(sources, self._now_ns)
+        # The Services whose pods have their steps already.
+        self._followed: set[Name] = set()
+
+    async def explain(self, obj: UntypedObject) -> pb.Explanation:
+        """Returns the steps for an object. There are none if its kind has no explanation."""
+        kind = kind_of(obj)
+        if kind is kinds.SERVICE:
+            await self._probe([obj])
+            await self._service(Name.of(obj), await self._services.of_service(obj), 0)
+        elif is_entry(kind):
+            entry = await self._entries.check(obj)
+            await self._entry(entry, entry.rules, 0)
+        else:
+            await super().explain(obj)
+            if (
+                kind in (kinds.POD, *WORKLOADS)
+                and kind is not kinds.CRON_JOB
+                and self._steps[0].state == pb.WELL
+            ):
+                await self._ways_to(obj)
+        return pb.Explanation(steps=self._steps)
+
+    async def explain_url(self, text: str) -> pb.Explanation:
+        """Returns the steps for the rules that get a URL's requests. Raises: BadRequest, NotFound."""
+        url = parse_url(text)
+        # Each entry for the host, with the rules that match the path.
+        candidates: list[tuple[Entry, list[tuple[Rule, Fit]]]] = []
+        async for entry in self._entries.each():
+            fits = await _fits(entry, url)
+            if fits is not None and await self._lists_entry(entry.name):
+                candidates.append((entry, fits))
+        if not candidates:
+            raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
+        certain = [fit.rank for _, fits in candidates for _, fit in fits if fit.is_certain]
+        best = max(certain, default=())
+        chosen = [(entry, [rule for rule, fit in fits if fit.rank >= best]) for entry, fits in candidates]
+        for entry, rules in [each for each in chosen if each[1]][:_SHOWN_MAX]:
+            await self._entry(entry, rules, 0)
+        if not self._steps:
+            for entry, _ in candidates[:_SHOWN_MAX]:
+                paths = some(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
+                text = f"None of its rules matches {url}, so the answer is 404. It has the paths {paths}."
+                self._steps.append(pb.Step(ref=entry.name.ref, state=pb.BAD, text=text))
+        return pb.Explanation(steps=self._steps)
+
+    async def _lists_entry(self, name: Name) -> bool:
+        kind = self._objects.kinds.in_group(name.group, name.kind)
+        return kind is not None and await self._rights.lists(kind, name.namespace)
+
+    async def _probe(self, services: Iterable[core.Service]) -> None:
+        """Reads the sockets of the Services' pods."""
+        pods = set()
+        for service in services:
+            await yield_if_due(for_response=True)
+            pods.update(await self._services.pods_to_probe(service))
+        await self._sockets.refresh(pods, _SOCKETS_SECONDS, ANSWER_SECONDS)
+
+    async def _step(self, name: Name, observations: Sequence[Observation], depth: int, start: str) -> pb.Step:
+        """Adds the step for an object's observations, the worst first. `start` begins its text."""
+        state = observations[0].state if observations else pb.WELL
+        step = pb.Step(depth=depth, ref=name.ref, state=state)
+        texts = [start]
+        for each in observations[:_SHOWN_MAX]:
+            granted = {need for need in each.needs if await self._rights.has(need)}
+            seen = each.as_seen(granted.__contains__)
+            texts.append(seen.text)
+            advice = pb.Advice(text=seen.advice, commands=[seen.command] if seen.command else [])
+            if seen.advice and advice not in step.advice:
+                step.advice.append(advice)
+        if len(observations) > _SHOWN_MAX and observations[_SHOWN_MAX].is_problem:
+            texts.append("It has more problems than these.")
+        step.text = " ".join(dict.fromkeys(filter(None, texts)))
+        self._steps.append(step)
+        return step
+
+    async def _backends(self, entry: Entry, rules: Sequence[Rule]) -> list[tuple[Rule, Backend, Observation]]:
+        """Checks the backends of some rules. The worst one is first."""
+        first_rules: dict[Backend, Rule] = {}
+        for rule in rules:
+            await yield_if_due(for_response=True)
+            for backend in rule.backends:
+                first_rules.setdefault(backend, rule)
+        found = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
+        await self._probe(each for each in found if each is not None)
+        checked = [
+            (rule, backend, await self._services.of_backend(backend, is_proxied=entry.is_ours))
+            for backend, rule in first_rules.items()
+        ]
+        return sorted(checked, key=lambda each: each[2].rank)
+
+    async def _entry(self, entry: Entry, rules: Sequence[Rule], depth: int) -> None:
+        step = await self._step(entry.name, entry.observations, depth, entry.summary)
+        if step.state == pb.IDLE:
+            # That is only a note, such as on an ignored annotation.
+            step.state = pb.WELL
+        below = []
+        for rule, backend, found in (await self._backends(entry, rules))[:_SHOWN_MAX]:
+            name = Name(backend.namespace, backend.service, kinds.SERVICE.kind)
+            below.append(await self._service(name, [found], depth + 1, f"{rule} leads to it."))
+        if pb.BAD in below and step.state != pb.BAD:
+            step.state = pb.BAD
+            step.text = f"{step.text} Requests fail behind it.".lstrip()
+        elif pb.BUSY in below and step.state == pb.WELL:
+            step.state = pb.BUSY
+
+    async def _service(
+        self, name: Name, observations: Sequence[Observation], depth: int, start: str = ""
+    ) -> pb.State.ValueType:
+        """Adds the steps for a Service and for those of its pods that are at fault. Returns its state."""
+        step = await self._step(name, observations, depth, start)
+        # The caller may have the right to get this one Service, but not to list any.
+        if depth and not await self._rights.lists(kinds.SERVICE, name.namespace):
+            return step.state
+        if (service := self._find(kinds.SERVICE, name.namespace, name.name)) is None:
+            names = self._informers.of(kinds.SERVICE).names(name.namespace)[:_NAMES_COMPARED_MAX]
+            similar = []
+            for other in names:
+                await yield_if_due(for_response=True)
+                similar += difflib.get_close_matches(name.name, [other])
+            if similar:
+                step.text += f" Did you mean {' or '.join(similar[:3])}?"
+        elif name not in self._followed and await self._rights.lists(kinds.POD, name.namespace):
+            self._followed.add(name)
+            judged = await self._services.judged_pods(service)
+            bad = sum(verdict.state == pb.BAD for _, verdict in judged)
+            if bad and step.state == pb.WELL:
+                step.state = pb.BUSY
+                step.text += f" It has {counted(bad, 'pod')} with a fault."
+            if step.state in (pb.BAD, pb.BUSY):
+                first = len(self._steps)
+                self._closed_port(service, observations[0], depth + 1)
+                await self._pods(judged, depth + 1)
+                # Events may show that pods which count as starting will not get ready by themselves.
+                if observations[0].state == pb.BUSY and any(it.state == pb.BAD for it in self._steps[first:]):
+                    step.state = pb.BAD
+        return step.state
+
+    def _closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
+        """Adds the container that should listen on a targetPort, because its log often says where it does."""
+        if found.pod and (pod := self._find(kinds.POD, service.metadata.namespace, found.pod)) is not None:
+            container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
+            ref = Name.of(pod).ref
+            text = f"It is ready, on {pod.spec.nodeName}."
+            self._steps.append(pb.Step(depth=depth, ref=ref, state=found.state, text=text))
+            text = "It runs, but does not accept the Service's connections."
+            self._steps.append(
+                pb.Step(
+                    depth=depth + 1,
+                    ref=ref,
+                    container=container.name,
+                    state=found.state,
+                    text=text,
+                    log="current",
+                )
+            )
+
+    async def _ways_to(self, obj: UntypedObject) -> None:
+        """Adds the broken entries and Services that lead to a pod or a workload which is well by itself."""
+        namespace = obj.metadata.namespace
+        if not await self._rights.lists(kinds.SERVICE, namespace):
+            return
+        labels: Mapping[str, str] = (obj if kind_of(obj) is kinds.POD else obj.spec.template).metadata.labels
+        services: dict[str, core.Service] = {}
+        for name in self._informers.of(kinds.SERVICE).names(namespace):
+            await yield_if_due(for_response=True)
+            service = self._find(kinds.SERVICE, namespace, name)
+            if service is not None and selects(service, labels) and len(services) < _SHOWN_MAX:
+                services[name] = service
+        if not services:
+            return
+        await self._probe(services.values())
+        keys = {(namespace, name) for name in services}
+        shown = 0
+        async for entry in self._entries.each(namespace):
+            rules = [it for it in entry.rules if any(each[:2] in keys for each in it.backends)]
+            if rules and entry.is_ours and shown < _SHOWN_MAX and await self._lists_entry(entry.name):
+                behind = [found for _, _, found in await self._backends(entry, rules)]
+                if any(each.is_problem for each in (*entry.observations, *behind)):
+                    shown += 1
+                    await self._entry(entry, rules, 1)
+        for service in services.values():
+            observations = await self._services.of_service(service)
+            if observations[0].is_problem and Name.of(service) not in self._followed:
+                await self._service(Name.of(service), observations, 1)
+        if len(self._steps) > 1:
+            first = self._steps[0]
+            first.state = pb.BAD if any(each.state == pb.BAD for each in self._steps) else pb.BUSY
+            first.text += " But not all requests reach it."
+
+
+async def _fits(entry: Entry, url: Url) -> list[tuple[Rule, Fit]] | None:
+    """Returns the rules of an entry that match a URL, or None if it has no rule for the host at all."""
+    one_label = entry.name.kind == kinds.INGRESS.kind
+
+    def rank_of(names: Iterable[str]) -> int | None:
+        ranks = (host_rank(name, url.host, one_label=one_label) for name in names)
+        return max((each for each in ranks if each is not None), default=None)
+
+    of_route = None if entry.hosts is None else rank_of(entry.hosts)
+    fits: list[tuple[Rule, Fit]] | None = None
+    for rule in entry.rules:
+        await yield_if_due(for_response=True)
+        rank = rank_of(rule.hosts) if entry.hosts is None else of_route
+        if rank is not None:
+            fits = fits or []
+            if (fit := fit_of(rule, rank, url.path)) is not None:
+                fits.append((rule, fit))
+    return fits
