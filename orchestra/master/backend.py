@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection

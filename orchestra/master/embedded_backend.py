@@ -20,9 +20,9 @@ from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2
 from orchestra.security.access.calls import always
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.guard import PortGuard
-from orchestra.security.auth.machines import CONNECT_PEER
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.filters.guard import PortGuard
+from orchestra.security.auth.node_authorizer import CONNECT_PEER
 from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection

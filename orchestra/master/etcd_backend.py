@@ -13,7 +13,7 @@ from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection

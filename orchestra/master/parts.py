@@ -13,7 +13,7 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import WebDoors
-from orchestra.security.access.sealed_store import SealedStore
+from orchestra.security.access.encryption.encrypted_store import SealedStore
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:

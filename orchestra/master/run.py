@@ -14,7 +14,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.deflection import Deflection
+from orchestra.api.grpc.failover import Deflection
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -41,8 +41,8 @@ from orchestra.master.web import WebDoors
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
-from orchestra.security.access.guard import PortGuard
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.filters.guard import PortGuard
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.objects import ObjectStore
 

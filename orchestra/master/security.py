@@ -18,16 +18,16 @@ from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.kinds import SECRET
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.security.access import trust as trusts
-from orchestra.security.access.audit import AuditLog
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.key_file import load_keys
-from orchestra.security.access.keys import MasterKeys
-from orchestra.security.access.policy import Policy
-from orchestra.security.access.policy_rights import authorize
-from orchestra.security.access.records import Records
-from orchestra.security.access.sealed_store import SealedStore
-from orchestra.security.access.write_review import caller_plugins, calling_author
+from orchestra.security.access.admission.plugins import caller_plugins, calling_author
+from orchestra.security.access.admission.validating_policies import authorize
+from orchestra.security.access.authn.credential_cache import Records
+from orchestra.security.access.authz.authorizer import Policy
+from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.filters.audit import AuditLog
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring.key_file import load_keys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission import for_the_api

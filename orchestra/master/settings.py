@@ -11,7 +11,7 @@ from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.pods.fencing import LEASE_MS
-from orchestra.security.access.audit import AuditSettings
+from orchestra.security.access.filters.audit import AuditSettings
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JoinString
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess

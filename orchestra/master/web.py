@@ -50,7 +50,7 @@ class WebDoors:
         return await (self._rest or await self._open_rest()).answer(request)
 
     async def _open_dashboard(self) -> Web:
-        door = await import_in_thread("orchestra.api.rest.dashboard.door")
+        door = await import_in_thread("orchestra.api.rest.dashboard.handler")
         answer: Web = door.Dashboard(self._answer_rest, self._backend.gate).answer
         self._dashboard = answer
         return answer

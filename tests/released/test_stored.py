@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.security.access.backups import restored_keys
-from orchestra.security.access.keys import MasterKeys
-from orchestra.security.access.sealed_store import SealedStore
+from orchestra.security.access.backup_keys import restored_keys
+from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range

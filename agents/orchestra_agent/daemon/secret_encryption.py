@@ -22,7 +22,7 @@ def sealed(dump: bytes, data_dir: Path) -> bytes:
     kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)
     if {"secret", "route"}.isdisjoint(kinds):
         return dump
-    from orchestra.security.pki.sealing import KEY_BYTES, seal
+    from orchestra.security.pki.encryption import KEY_BYTES, seal
 
     path = files.folder / _KEY
     if not path.is_file() or path.stat().st_size != KEY_BYTES:
@@ -34,6 +34,6 @@ def opened(stored: bytes, data_dir: Path) -> bytes:
     """The opposite. Raises: OSError, ValueError."""
     if not stored.startswith(_MARK):
         return stored
-    from orchestra.security.pki.sealing import unseal
+    from orchestra.security.pki.encryption import unseal
 
     return unseal((IdentityFiles(data_dir).folder / _KEY).read_bytes(), stored.removeprefix(_MARK), _MARK)

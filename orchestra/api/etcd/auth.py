@@ -21,7 +21,7 @@ from orchestra.base.errors import Unauthorized
 from orchestra.pb import etcd_auth_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
 from orchestra.security.access.calls import SOURCE
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 
 
 class AuthService:

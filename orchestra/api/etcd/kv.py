@@ -8,8 +8,8 @@ from orchestra.aio.rpc.services import encoded
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
 from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.object_writes import RegistryWrites
 from orchestra.api.etcd.read_limits import check_reads, is_long
-from orchestra.api.etcd.registry import RegistryWrites
 from orchestra.api.etcd.requests import (
     NEVER_COMPACTED,
     check_size,

@@ -19,14 +19,14 @@ from orchestra.pb import etcd_auth_pb2 as auth_pb
 from orchestra.pb import etcd_election_pb2 as election_pb
 from orchestra.pb import etcd_lock_pb2 as lock_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
-from orchestra.security.access import layout
 from orchestra.security.access.calls import Describe, always, any_user, needs, no_credentials
+from orchestra.security.access.keyring import store_layout
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.store.mvcc.keyindex import prefix_end
 
 KEYS: Final = "keys"
 OBJECTS: Final = REGISTRY.encode()
-_RESERVED: Final = (OBJECTS, layout.PREFIX)
+_RESERVED: Final = (OBJECTS, store_layout.PREFIX)
 _STEPS_MAX: Final = 2048
 _OF_RANGES: Final = {"get": "list", "delete": "deletecollection"}
 

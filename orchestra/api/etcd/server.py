@@ -19,7 +19,7 @@ from orchestra.api.etcd.kv import KvService
 from orchestra.api.etcd.lease import LeaseService
 from orchestra.api.etcd.lock import LockService
 from orchestra.api.etcd.maintenance import MaintenanceService
-from orchestra.api.etcd.registry import RegistryWrites
+from orchestra.api.etcd.object_writes import RegistryWrites
 from orchestra.api.etcd.rules import RULES, refuse
 from orchestra.api.etcd.watch import PROGRESS_SECONDS, WatchService
 from orchestra.api.requests.message_limits import ETCD_VALUES_MAX, with_value_limit
@@ -28,8 +28,8 @@ from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.pb import etcd_election_pb2 as election_pb
 from orchestra.pb import etcd_lock_pb2 as lock_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.guard import PortGuard
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.filters.guard import PortGuard
 from orchestra.store.objects import ObjectStore
 
 # By the method's name: see MethodFactory.

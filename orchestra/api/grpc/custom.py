@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar, cast
 from google.protobuf.struct_pb2 import Value
 
 from orchestra.api.grpc import wire
-from orchestra.api.grpc.form import Form
+from orchestra.api.grpc.representation import Form
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, NotFound, invalid, too_many_values
 from orchestra.base.offloading import LONG_BYTES, weight

@@ -9,8 +9,8 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 from orchestra.api.grpc import wire
-from orchestra.api.grpc.form import Form
-from orchestra.api.grpc.naming import form_for
+from orchestra.api.grpc.representation import Form
+from orchestra.api.grpc.request_info import form_for
 from orchestra.api.grpc.served_kinds import served_kinds
 from orchestra.api.requests.objects import (
     WATCHES_MAX,

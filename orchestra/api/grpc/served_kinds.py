@@ -4,7 +4,7 @@ from functools import partial
 from typing import Any
 
 from orchestra.aio.long_work import compute_in_thread
-from orchestra.api.grpc.naming import custom_named, no_such_resource
+from orchestra.api.grpc.request_info import custom_named, no_such_resource
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec.json_schema import schema_to_json

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import encoded
-from orchestra.api.requests.connecting import review_stream
+from orchestra.api.requests.connect_admission import review_stream
 from orchestra.api.requests.pod_streams import PodStreams, right_to_open
 from orchestra.base.errors import BadRequest
 from orchestra.pb import streams_v1_pb2 as streams

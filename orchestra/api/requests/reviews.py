@@ -6,7 +6,7 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.pb import rbac
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import User
 
 _GROUPS_MAX: Final = 256

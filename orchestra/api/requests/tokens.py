@@ -10,8 +10,8 @@ from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_o
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import authentication, core
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.gate import Gate
-from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore, authors
 from orchestra.store.objects.admission.attributes import Part

@@ -7,16 +7,16 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
+from orchestra.api.rest.healthz import Probes
 from orchestra.api.rest.insight import add_insight
 from orchestra.api.rest.monitoring.assembly import add_monitoring
 from orchestra.api.rest.openapi import add_openapi
 from orchestra.api.rest.pods.assembly import add_pod_streams
-from orchestra.api.rest.probes import Probes
 from orchestra.api.rest.reviews import add_reviews
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.server import RestApi
 from orchestra.api.rest.tokens import add_tokens
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.store.objects import ObjectStore
 
 

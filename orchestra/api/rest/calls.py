@@ -13,8 +13,8 @@ from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
 from orchestra.api.rest.formats import Format, Type
+from orchestra.api.rest.request_info import Target
 from orchestra.api.rest.status import invalid_options
-from orchestra.api.rest.targets import Target
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import UntypedObject

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
+from orchestra.api.rest.aggregation.discovery import merged
 from orchestra.api.rest.aggregation.documents import first_fetch
-from orchestra.api.rest.aggregation.listing import merged
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path

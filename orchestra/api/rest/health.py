@@ -9,9 +9,9 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call, Route
-from orchestra.api.rest.probes import PROBES, Probes
+from orchestra.api.rest.healthz import PROBES, Probes
+from orchestra.api.rest.rendering import small_table
 from orchestra.api.rest.routes import Routes
-from orchestra.api.rest.showing import small_table
 from orchestra.base.errors import not_found
 from orchestra.base.versions import KUBERNETES_VERSION, SHOWN_VERSION
 from orchestra.pb import meta

@@ -5,7 +5,7 @@ from typing import Any, Final
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.objects import check_continue, check_past_read, revision_of, selectors
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.showing import Showing
+from orchestra.api.rest.rendering import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.field_selectors import FieldSelector, NameWindow, parse_field_selector

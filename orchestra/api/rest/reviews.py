@@ -13,7 +13,7 @@ from orchestra.base.errors import BadRequest, Forbidden, Unauthorized, Violation
 from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import authentication, authorization
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import AUTHENTICATED, Attributes, User
 
 _AUDIENCES_MAX: Final = 256

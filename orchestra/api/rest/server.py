@@ -14,9 +14,9 @@ from orchestra.api.requests.rights import about, about_selected
 from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.calls import ANY_VERB, Call, Handler
+from orchestra.api.rest.request_info import Target, parse_target
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, failure, no_such_path
-from orchestra.api.rest.targets import Target, parse_target
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -29,11 +29,11 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import Kind
+from orchestra.security.access.authn.browser_sessions import Sessions
 from orchestra.security.access.calls import Describe, any_user
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.sessions import Sessions
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.web import WebContext, is_from_browser
-from orchestra.security.auth.flows.classes import FlowClass
+from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable

@@ -23,9 +23,9 @@ from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, UntypedObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
 from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import ISSUER_PATHS, KEY_SET_PATH
-from orchestra.security.pki.web_tokens import issuer_configuration, key_set
+from orchestra.security.pki.service_account_tokens import issuer_configuration, key_set
 from orchestra.store.objects import ObjectStore
 
 _CACHING: Final = ("cache-control", "public, max-age=3600")

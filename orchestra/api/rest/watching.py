@@ -16,7 +16,7 @@ from orchestra.api.rest import formats
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
 from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, Format
 from orchestra.api.rest.reading import NOT_OLDER, forbidden_option, selection
-from orchestra.api.rest.showing import LONG_ITEM_BYTES, Showing
+from orchestra.api.rest.rendering import LONG_ITEM_BYTES, Showing
 from orchestra.api.rest.status import NotAcceptable, failure, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable

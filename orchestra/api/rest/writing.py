@@ -12,7 +12,7 @@ from orchestra.api.rest.decoding import check_json, read_tree, unsupported
 from orchestra.api.rest.formats import STATUS, TABLE
 from orchestra.api.rest.options import check_delete_options, delete_options, is_dry_run, write_options
 from orchestra.api.rest.reading import list_revision, selection
-from orchestra.api.rest.showing import Showing, small_table
+from orchestra.api.rest.rendering import Showing, small_table
 from orchestra.api.rest.status import invalid_options, success
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.objects.kinds import UntypedObject

@@ -12,6 +12,6 @@ knows extensions that Go does not. So the rules are here, and `cryptography` onl
     constraints   name constraints and certificate policies
     chains        finds a valid chain to a trusted certificate
 
-`security/pki/servers.py` and the checks of CustomResourceDefinitions call this package.
+`security/pki/server_verification.py` and the checks of CustomResourceDefinitions call this package.
 `tests/integration/api/test_go_verifier.py` compares it with Go.
 """

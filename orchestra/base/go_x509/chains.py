@@ -1,6 +1,6 @@
 """Verifies a TLS server's certificate as Go's `Certificate.Verify` does, with Go's error messages.
 
-`security/pki/servers.py` calls `verify`.
+`security/pki/server_verification.py` calls `verify`.
 """
 
 from collections.abc import Sequence

@@ -9,8 +9,8 @@ from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import INSECURE, Flag
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
-from orchestra.security.access import key_file
-from orchestra.security.access.audit import LEVELS, AuditSettings
+from orchestra.security.access.filters.audit import LEVELS, AuditSettings
+from orchestra.security.access.keyring import key_file
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 

@@ -76,7 +76,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[Restore | None]:
         return
     from orchestra.cli.verbs.backup_contents import tell_contents
     from orchestra.cli.verbs.stored_backups import local_backup
-    from orchestra.security.access.backups import restored_keys
+    from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_of
 
     async with local_backup(session, text=text) as file:

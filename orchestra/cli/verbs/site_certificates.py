@@ -80,7 +80,7 @@ async def _root(session: Session) -> int:
 
 
 async def _permit(session: Session) -> int:
-    from orchestra.security.pki import home
+    from orchestra.security.pki import local_ca
 
     if not session.words:
         raise UsageError("one or more domains must be specified: certificate permit DOMAIN")
@@ -90,10 +90,10 @@ async def _permit(session: Session) -> int:
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]
-    domains = home.permitted_domains(secret.data["tls.crt"], key)
+    domains = local_ca.permitted_domains(secret.data["tls.crt"], key)
     new = [each for each in session.words if not any(https.is_in_domain(each, it) for it in domains)]
     if new:
-        secret.data["tls.crt"] = home.root_certificate(key, [*domains, *new])
+        secret.data["tls.crt"] = local_ca.root_certificate(key, [*domains, *new])
         await session.client.update(secret)
     for domain in session.words:
         session.say(f"{domain} permitted" if domain in new else f"{domain} is permitted already")

@@ -133,7 +133,7 @@ def _key_file(session: Session, backup: Path) -> Path:
 
 
 def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
-    from orchestra.security.access.backups import save_keyring
+    from orchestra.security.access.backup_keys import save_keyring
 
     if not keyring.version or session.options.no_keys:
         return None
@@ -159,7 +159,7 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
     if session.options.volumes:
         raise UsageError("--volumes takes a running cluster: a master's --data-dir has no volumes")
     from orchestra.images.registry.backups import piece_items
-    from orchestra.security.access.backups import keyring_in
+    from orchestra.security.access.backup_keys import keyring_in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
@@ -185,7 +185,7 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
 
 async def export_keys(session: Session) -> int:
     """Saves the keys that a restore needs."""
-    from orchestra.security.access.backups import save_keyring
+    from orchestra.security.access.backup_keys import save_keyring
 
     path = _file(session)
     refuse_keys_among_backups(place := file_to_replace(path))
@@ -259,23 +259,24 @@ async def volumes(session: Session) -> int:
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
     import tempfile
 
-    from orchestra.security.access import backups, key_file
+    from orchestra.security.access import backup_keys
+    from orchestra.security.access.keyring import key_file
     from orchestra.store.persistence.disk import SystemDisk
     from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_of
 
     data_dir = Path(session.options.data_dir)
     store = store_of(path)
-    if not (session.options.no_keys and (trust := backups.trust_in(store))):
+    if not (session.options.no_keys and (trust := backup_keys.trust_in(store))):
         # Only a file that was saved by hand has its keys beside it.
         has_keys = session.options.key_file or path == _file(session)
-        keys = backups.restored_keys(store, _key_file(session, path) if has_keys else None)
+        keys = backup_keys.restored_keys(store, _key_file(session, path) if has_keys else None)
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")
     else:
         with tempfile.TemporaryDirectory() as folder:
-            copy_without(path, backups.needing_keys(trust), copy := Path(folder, "backup"))
-            keys = backups.new_keys()
+            copy_without(path, backup_keys.needing_keys(trust), copy := Path(folder, "backup"))
+            keys = backup_keys.new_keys()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(

@@ -60,7 +60,7 @@ from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.machines import CONNECT_AGENT
+from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore

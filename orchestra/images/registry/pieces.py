@@ -9,7 +9,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Index, Manifest, parse_manifest
 from orchestra.images.registry.disk import Disk
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.image_records import Record
 
 if TYPE_CHECKING:

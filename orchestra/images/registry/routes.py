@@ -20,7 +20,7 @@ from orchestra.images.registry.peers import MASTER
 from orchestra.images.registry.records import parts_of
 from orchestra.images.registry.service import RegistryService
 from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.machines import CONNECT_PEER, image_right
+from orchestra.security.auth.node_authorizer import CONNECT_PEER, image_right
 from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, Record, key_of, record_of
 
 _DIGEST: Final = "docker-content-digest"

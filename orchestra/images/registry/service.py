@@ -17,7 +17,7 @@ from orchestra.images.registry.disk import Disk
 from orchestra.images.registry.pieces import Masters, Pieces
 from orchestra.images.registry.records import Records
 from orchestra.images.registry.uploads import Uploads
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.gate import Gate
 from orchestra.store.image_records import PREFIX, record_of
 from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end

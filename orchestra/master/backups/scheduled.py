@@ -22,7 +22,7 @@ from orchestra.master.backups.progress import Progress, load_progress, save_prog
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.events import EventType, Recorder
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.persistence.backup_archive import AnnexWriter

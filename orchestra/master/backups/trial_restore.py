@@ -8,9 +8,9 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.kinds import REGISTRY
 from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys
-from orchestra.security.access.backups import restored_keys
-from orchestra.security.access.encrypted import prefixes
-from orchestra.security.access.sealed_store import key_number, unsealed
+from orchestra.security.access.backup_keys import restored_keys
+from orchestra.security.access.encryption.encrypted_resources import prefixes
+from orchestra.security.access.encryption.encrypted_store import key_number, unsealed
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Range
 from orchestra.store.persistence.disk import SystemDisk

@@ -17,7 +17,7 @@ from orchestra.master.leader.api_endpoints import MasterEndpoints
 from orchestra.master.leader.maintenance import start_maintenance
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings
-from orchestra.security.access.signing import MasterAuthority
+from orchestra.security.access.admission.certificate_signing import MasterAuthority
 from orchestra.store.events import Recorder
 
 

@@ -16,7 +16,7 @@ from orchestra.base.errors import (
 from orchestra.base.log import get_logger
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.identity import load_identity
 from orchestra.store.replication.network.hello import ask_hello

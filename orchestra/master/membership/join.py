@@ -21,7 +21,7 @@ from orchestra.base.log import get_logger
 from orchestra.client import Client, Credentials
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.certificates import pinned_authority
 from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.membership import MemberInfo, encode

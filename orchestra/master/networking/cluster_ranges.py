@@ -23,7 +23,7 @@ from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.ranges import KUBERNETES, POOL, ClusterRanges, joined, pool_networks, ranges_of
 from orchestra.objects.validation.addresses import ip_problem
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import EXEMPT, writing_as

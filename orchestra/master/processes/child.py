@@ -41,8 +41,8 @@ from orchestra.master.run import STOP_GRACE_SECONDS, assemble, tune_process
 from orchestra.master.settings import MasterSettings
 from orchestra.master.splitting import load_runner
 from orchestra.pb import backups_v1_pb2 as backup
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.auth.limits import Charges
 from orchestra.security.auth.model import MASTER_PREFIX
 

@@ -15,8 +15,8 @@ from orchestra.images.registry.uploads import Uploads
 from orchestra.master.processes.link import Link
 from orchestra.master.processes.shared_state import View
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.security.access.audit import AuditLog, AuditSettings
-from orchestra.security.access.gate import Gate
+from orchestra.security.access.filters.audit import AuditLog, AuditSettings
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes, User
 from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store

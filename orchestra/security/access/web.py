@@ -11,8 +11,8 @@ from orchestra.aio.rpc.metadata import AUTHORIZATION, WARNING
 from orchestra.aio.rpc.web import Reply, Request
 from orchestra.base.errors import ApiError
 from orchestra.security.access.calls import Describe
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.guard import Classify, guarded
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.filters.guard import Classify, guarded
 from orchestra.security.auth.model import ANONYMOUS, UNAUTHENTICATED, User
 
 # A browser cannot set headers on a WebSocket, so Kubernetes takes the token from among its protocols.

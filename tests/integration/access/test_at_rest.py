@@ -11,7 +11,7 @@ from orchestra.client import Credentials
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
-from orchestra.security.access.sealed_store import key_number
+from orchestra.security.access.encryption.encrypted_store import key_number
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.integration.scripted_agent import pod_on

@@ -8,7 +8,7 @@ from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.client import Credentials
 from orchestra.objects.kinds import SERVICE_ACCOUNT
 from orchestra.pb import insight_v1_pb2 as insight
-from orchestra.security.access.sessions import SESSIONS_MAX
+from orchestra.security.access.authn.browser_sessions import SESSIONS_MAX
 from tests.integration.access.secure_master import secure_master
 from tests.waiting import until
 

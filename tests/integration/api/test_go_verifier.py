@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 
 from orchestra.base.go_x509.pem import bundle_problem
-from orchestra.security.pki.servers import Untrusted, read_bundle, verify_server
+from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
 from tests.generated_chains import NOW, Case, Generator, pem
 from tests.integration.judges import program
 

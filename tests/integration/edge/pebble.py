@@ -12,7 +12,7 @@ from pathlib import Path
 from dnslib import QTYPE, RR, A
 from dnslib.server import DNSLogger, DNSServer
 
-from orchestra.security.pki import home
+from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 from tests.integration.judges import program
 from tests.waiting import until
@@ -78,8 +78,8 @@ async def running(folder: Path, now: int, life_seconds: int = 90 * 86400) -> Asy
         "profiles": {"default": {"validityPeriod": life_seconds}},
     }
     for name, content in {
-        "ca.crt": home.root_certificate(key, ["localhost"]),
-        "tls.crt": home.site_certificate(["localhost"], own_key, key, now),
+        "ca.crt": local_ca.root_certificate(key, ["localhost"]),
+        "tls.crt": local_ca.site_certificate(["localhost"], own_key, key, now),
         "tls.key": own_key,
         "binding": ":".join(BINDING).encode(),
         "config": json.dumps({"pebble": config}).encode(),

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from orchestra.control.edge.certificates.acme_client import AcmeError, connect
-from orchestra.security.pki import home
+from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 
@@ -37,9 +37,9 @@ async def answer(request: web.Request) -> web.StreamResponse:
 async def test_each_bad_answer_is_a_short_error(tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
     key, own = new_key(), new_key()
-    (root := tmp_path / "root").write_bytes(home.root_certificate(key, ["localhost"]))
+    (root := tmp_path / "root").write_bytes(local_ca.root_certificate(key, ["localhost"]))
     (pair := tmp_path / "pair").write_bytes(
-        home.site_certificate(["localhost"], own, key, int(time.time())) + own
+        local_ca.site_certificate(["localhost"], own, key, int(time.time())) + own
     )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pair)

@@ -8,7 +8,7 @@ import pytest_asyncio
 from aiohttp import web
 
 from orchestra.control.edge.certificates.acme_client import AcmeError, connect
-from orchestra.security.pki import home
+from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -60,8 +60,8 @@ async def session(tmp_path_factory):
     """Returns the authority, and a function that makes one attempt with it and returns the chain."""
     folder, authority = tmp_path_factory.mktemp("acme"), Authority()
     key, own = new_key(), new_key()
-    (folder / "root").write_bytes(home.root_certificate(key, ["localhost"]))
-    (folder / "pair").write_bytes(home.site_certificate(["localhost"], own, key, int(time.time())) + own)
+    (folder / "root").write_bytes(local_ca.root_certificate(key, ["localhost"]))
+    (folder / "pair").write_bytes(local_ca.site_certificate(["localhost"], own, key, int(time.time())) + own)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "pair")
     runner = web.ServerRunner(web.Server(authority.answer))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.api.grpc.naming import form_for, rule_of
+from orchestra.api.grpc.request_info import form_for, rule_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Caller, Denied
 from orchestra.security.auth.model import Attributes

@@ -33,7 +33,7 @@ from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
 from orchestra.security.pki.certificates import issue, issue_requested, pinned_authority, subject_of
 from orchestra.security.pki.keys import derived_key, load_public, public_key_of, unwrap
-from orchestra.security.pki.web_tokens import Claims, sign, verify
+from orchestra.security.pki.service_account_tokens import Claims, sign, verify
 from orchestra.store.mvcc.checks import check_txn
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.errors import Refused

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from orchestra.api.rest import formats
 from orchestra.api.rest.decoding import decode_object
+from orchestra.api.rest.request_info import parse_target
 from orchestra.api.rest.status import failure
-from orchestra.api.rest.targets import parse_target
 from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import DEPLOYMENT
 from tests.unit.store import samples

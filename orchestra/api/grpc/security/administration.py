@@ -14,11 +14,11 @@ from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.identity_v1_pb2 import JoinRequest
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential, Keyring, Trust
-from orchestra.security.access import trust as trusts
-from orchestra.security.access.credentials import JOIN_TOKENS, Credentials
-from orchestra.security.access.encrypted import add_resources
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.sealed_store import SealedStore
+from orchestra.security.access.authn.credentials import JOIN_TOKENS, Credentials
+from orchestra.security.access.encryption.encrypted_resources import add_resources
+from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.tokens import JoinString
 from orchestra.security.pki.keys import load_public, public_key_of
 from orchestra.store.kv.contract import Compacted

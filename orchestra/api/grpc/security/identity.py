@@ -21,10 +21,10 @@ from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import authentication
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
+from orchestra.security.access.authn.credentials import Credentials
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.credentials import Credentials
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.trust import authorities_version
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.keyring.trust import authorities_version
 from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
 from orchestra.store.objects import ObjectStore
 

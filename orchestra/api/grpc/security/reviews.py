@@ -7,9 +7,9 @@ from orchestra.api.requests.paging import page_of
 from orchestra.api.requests.reviews import own_rules, reviewed_user
 from orchestra.base.errors import BadRequest
 from orchestra.pb import access_v1_pb2 as pb
+from orchestra.security.access.authn.browser_sessions import Sessions
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.gate import Gate
-from orchestra.security.access.sessions import Sessions
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id
 

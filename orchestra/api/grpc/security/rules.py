@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from orchestra.api.grpc.naming import RIGHTS, rule_of
+from orchestra.api.grpc.request_info import RIGHTS, rule_of
 from orchestra.objects.kinds import (
     API_SERVICE,
     CUSTOM_RESOURCE_DEFINITION,
@@ -12,8 +12,8 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import Describe, always, any_user, needs
-from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
+from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
 # The kinds that name servers which extend the API.
 _EXTENSIONS: Final = (

@@ -17,12 +17,12 @@ import h11
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.contract import Tls
-from orchestra.api.requests.outbound.lines import Line, dial
-from orchestra.api.requests.outbound.links import Link, Sending
-from orchestra.api.requests.outbound.places import places_of, way_to
+from orchestra.api.requests.outbound.dialer import Line, dial
+from orchestra.api.requests.outbound.http_connection import Link, Sending
+from orchestra.api.requests.outbound.resolver import places_of, way_to
 from orchestra.api.requests.outbound.tls import Securing, tls_failure
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.service_use import in_use
+from orchestra.api.requests.service_wakeup import in_use
 from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable

@@ -11,7 +11,7 @@ from orchestra.aio.rpc.http2.certificates import load_certificate
 from orchestra.api.requests.tunnel import Connection, TlsTunnel
 from orchestra.base.go_x509.certificate import Certificate
 from orchestra.base.go_x509.pem import bundle_problem
-from orchestra.security.pki.servers import Untrusted, read_bundle, verify_server
+from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
 from orchestra.store.objects.extension_client import RemoteError, Server, Why
 
 

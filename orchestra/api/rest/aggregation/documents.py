@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.api.rest.aggregation.listing import listed_version
+from orchestra.api.rest.aggregation.discovery import listed_version
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.aggregation import json_object, parse_resources
@@ -27,7 +27,7 @@ from orchestra.store.objects.extension_client import (
 )
 
 if TYPE_CHECKING:
-    from orchestra.api.rest.openapi.foreign import Foreign
+    from orchestra.api.rest.openapi.aggregated import Foreign
 
 log = get_logger("aggregation")
 
@@ -129,7 +129,7 @@ class Documents:
             self._v2_tag = ""
         elif answer.status == 200 and (digest := hashlib.sha256(answer.body).digest()) != self.v2_digest:
             spec = self.service.spec
-            foreign = await import_in_thread("orchestra.api.rest.openapi.foreign")
+            foreign = await import_in_thread("orchestra.api.rest.openapi.aggregated")
             self.v2 = await asyncio.to_thread(foreign.read_foreign, answer.body, spec.group, spec.version)
             self.v2_digest, self._v2_tag = digest, dict(answer.headers).get("etag", "")
 

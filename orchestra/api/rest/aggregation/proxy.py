@@ -6,10 +6,10 @@ from urllib.parse import quote, unquote
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import Headers, Request
-from orchestra.api.requests.outbound.links import Link, Sending
+from orchestra.api.requests.outbound.http_connection import Link, Sending
 from orchestra.api.requests.outbound.pools import BROKEN, Pools
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
-from orchestra.api.rest.pods.exchange import end_to_end, escaped, passed_headers, splice
+from orchestra.api.rest.pods.reverse_proxy import end_to_end, escaped, passed_headers, splice
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.aggregation import EXTRA_PREFIX, GROUP_HEADER, UID_HEADER, USER_HEADER
 from orchestra.objects.kinds import UntypedObject

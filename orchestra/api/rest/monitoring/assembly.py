@@ -5,7 +5,7 @@ from orchestra.api.requests.usage import Usage
 from orchestra.api.rest.calls import ANY_VERB, Route
 from orchestra.api.rest.monitoring.kubelet import Kubelet
 from orchestra.api.rest.monitoring.usage import UsageApi
-from orchestra.api.rest.pods.connecting import reviewed
+from orchestra.api.rest.pods.admission import reviewed
 from orchestra.api.rest.routes import Routes
 from orchestra.pb.rest_v1_pb2 import NodeMetrics, PodMetrics
 from orchestra.store.objects import ObjectStore

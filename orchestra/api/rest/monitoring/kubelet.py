@@ -70,7 +70,7 @@ class Kubelet:
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
             return await _send_pods(call, encoded)
-        pages = await import_in_thread("orchestra.api.rest.monitoring.pages")
+        pages = await import_in_thread("orchestra.api.rest.monitoring.kubelet_metrics")
         shown = pages.Pages(
             target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns()
         )

@@ -13,7 +13,7 @@ from urllib.parse import unquote_to_bytes
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.exchange import escaped
+from orchestra.api.rest.pods.reverse_proxy import escaped
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 

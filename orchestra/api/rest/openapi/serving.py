@@ -18,8 +18,8 @@ from orchestra.api.rest import formats
 from orchestra.api.rest.aggregation.documents import Documents, first_fetch
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.discovery import grouped
+from orchestra.api.rest.openapi.aggregated import Foreign
 from orchestra.api.rest.openapi.documents import Members, V2Json, v3_json
-from orchestra.api.rest.openapi.foreign import Foreign
 from orchestra.api.rest.openapi.gnostic import V2Protobuf
 from orchestra.api.rest.openapi.operations import paths, root_of
 from orchestra.api.rest.routes import Routes

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
+from orchestra.api.rest.pods.admission import reviewed
 from orchestra.api.rest.pods.commands import Commands
-from orchestra.api.rest.pods.connecting import reviewed
 from orchestra.api.rest.pods.logs import Logs
 from orchestra.api.rest.pods.ports import Ports
 from orchestra.api.rest.pods.proxy import Proxy

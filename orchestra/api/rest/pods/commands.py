@@ -11,7 +11,7 @@ from orchestra.aio.rpc.web import Request
 from orchestra.api.requests.pod_streams import PodStreams, complete, find_pod
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.channels import Channel, serve
-from orchestra.api.rest.pods.spdy_link import OPEN_SECONDS, SpdyLink, choose_version, switched
+from orchestra.api.rest.pods.spdy_connection import OPEN_SECONDS, SpdyLink, choose_version, switched
 from orchestra.api.rest.pods.websockets import V4, V5, WebSocketLink, choose_protocol, is_websocket
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.objects.kinds import UntypedObject

@@ -10,7 +10,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PodStreams, choose_container, find_pod
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.websockets import choose_protocol, is_websocket
-from orchestra.api.rest.targets import Query
+from orchestra.api.rest.request_info import Query
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.objects.times import parse_time
 from orchestra.pb import api_v1_logs_pb2 as logs

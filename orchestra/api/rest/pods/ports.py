@@ -11,7 +11,7 @@ from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.channels import Channel, serve
 from orchestra.api.rest.pods.commands import placed_pod
-from orchestra.api.rest.pods.spdy_link import (
+from orchestra.api.rest.pods.spdy_connection import (
     OPEN_SECONDS,
     SpdyLink,
     Wire,

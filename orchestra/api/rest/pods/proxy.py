@@ -13,7 +13,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.service_use import in_use
+from orchestra.api.requests.service_wakeup import in_use
 from orchestra.api.rest.calls import Call
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
@@ -124,6 +124,6 @@ class Proxy:
         asked.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )
-        exchange = await import_in_thread("orchestra.api.rest.pods.exchange")
+        exchange = await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
         await exchange.exchange(call, self._pod_streams, asked, scheme, prefix, address)
         return None

@@ -14,7 +14,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT, UntypedObject
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, ACCOUNT_UID, TOKEN_TYPE
 from orchestra.pb import core
-from orchestra.security.pki.web_tokens import claimed_secret
+from orchestra.security.pki.service_account_tokens import claimed_secret
 
 # Releases up to 0.5.0 noted in this annotation what the token itself says. Terraform saw it as drift.
 _FORMER_ANNOTATION: Final = "orchestra.dev/token"

@@ -8,7 +8,7 @@ from orchestra.objects.kinds import SECRET, UntypedObject
 from orchestra.objects.network.https import AUTHORITY_SECRET, HOME_DOMAINS
 from orchestra.pb import core, meta
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
-from orchestra.security.pki import home
+from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import load_private, new_key
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import API_SERVER, writing_as
@@ -49,13 +49,13 @@ async def home_authority(objects: ObjectStore) -> HomeAuthority:
 
     def make() -> dict[str, bytes]:
         key = new_key()
-        return {"tls.crt": home.root_certificate(key, HOME_DOMAINS), "tls.key": key}
+        return {"tls.crt": local_ca.root_certificate(key, HOME_DOMAINS), "tls.key": key}
 
     data = (await _kept(objects, AUTHORITY_SECRET, make)).data
     root = data.get("tls.crt", b"")
     key = data.get("tls.key", b"")
     try:
-        return HomeAuthority(root, key, home.permitted_domains(root, key))
+        return HomeAuthority(root, key, local_ca.permitted_domains(root, key))
     except BadRequest as error:
         raise _damaged(AUTHORITY_SECRET, error) from None
 

@@ -32,7 +32,7 @@ from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, Standing, is_at_home
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
-from orchestra.security.pki import home
+from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 log = get_logger("certificates")
@@ -249,7 +249,7 @@ class Keeper:
         if held and is_same and held.begins <= now < (renewal := plan.renewal_time(held)):
             return plan.Plan(at=renewal)
         site_key = new_key()
-        chain = home.site_certificate(sorted(hosts), site_key, authority.key, now)
+        chain = local_ca.site_certificate(sorted(hosts), site_key, authority.key, now)
         await self._write(
             key, certificate_secrets.filled(key, secret, CLUSTER, chain, site_key, authority.root)
         )

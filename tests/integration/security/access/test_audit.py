@@ -5,7 +5,7 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from orchestra.security.access.audit import AuditLog, AuditSettings
+from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.auth.model import Attributes, User
 
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from orchestra.api.rest.aggregation.proxy import identity_headers
-from orchestra.api.rest.openapi.foreign import read_foreign
+from orchestra.api.rest.openapi.aggregated import read_foreign
 from orchestra.api.rest.openapi.gnostic import V2Protobuf
 from orchestra.base.errors import BadRequest
 from orchestra.objects.aggregation import BUILT_IN, METRICS, parse_resources

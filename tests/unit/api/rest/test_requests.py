@@ -7,7 +7,7 @@ import yaml
 
 from orchestra.api.rest.bodies import BODY_BYTES_MAX
 from orchestra.api.rest.formats import PROTOBUF
-from orchestra.api.rest.targets import Query, parse_target
+from orchestra.api.rest.request_info import Query, parse_target
 from tests.unit.api.rest.asking import Rest
 from tests.unit.store.samples import deployment, pod
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES
 from orchestra.api.rest.pods import spdy
 from orchestra.api.rest.pods.commands import newest_size
-from orchestra.api.rest.pods.spdy_link import STREAMS_MAX, SpdyLink, Wire
+from orchestra.api.rest.pods.spdy_connection import STREAMS_MAX, SpdyLink, Wire
 
 
 def opening(packer, stream: int, block: bytes = b"\0\0\0\1\0\0\0\4Port\0\0\0\00280") -> bytes:

@@ -1,0 +1,157 @@
+"""HTTP/1.1 on one connection to a server, a request at a time."""
+
+import asyncio
+import zlib
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
+from typing import Final, NamedTuple
+
+import h11
+
+from orchestra.aio.memory import release_memory_soon
+from orchestra.api.requests.http_responses import PACKED, headers_of, next_event
+from orchestra.api.requests.outbound.dialer import Line
+from orchestra.api.requests.tunnel import TlsTunnel
+from orchestra.objects.network.proxy_targets import Place
+from orchestra.store.objects.extension_client import Headers, RemoteError, Why
+
+_HEAD_BYTES_MAX: Final = 256 << 10
+_LARGE_BYTES: Final = 256 << 10
+_UNPACKED_PIECE_BYTES: Final = 1 << 20
+# Beyond this size a body is sent beside the wait for the response, which may come first.
+_SMALL_BYTES: Final = 128 << 10
+
+
+class Sending(NamedTuple):
+    """A request. Its headers name neither the host nor, unless `more` is set, the body's length."""
+
+    method: str
+    target: str
+    headers: Headers
+    body: bytes = b""
+    # Returns further pieces of the body, and b"" at its end.
+    more: Callable[[], Awaitable[bytes]] | None = None
+    # Whether it does no harm if the server gets it twice.
+    is_repeatable: bool = True
+
+
+class Link:
+    """One connection. After `ask`, it has the status and the headers of the response."""
+
+    def __init__(self, place: Place, line: Line, tls: TlsTunnel) -> None:
+        self.place = place
+        self.line = line
+        self.tls = tls
+        self.status = 0
+        self.headers: Headers = ()
+        # When its last response ended, by the loop's clock. None while it has carried none.
+        self.idle_since: float | None = None
+        self._http = h11.Connection(h11.CLIENT, _HEAD_BYTES_MAX)
+        self._sender: asyncio.Task[None] | None = None
+
+    @property
+    def early_bytes(self) -> bytes:
+        """What has arrived behind the response, as after a switch of protocols."""
+        return self._http.trailing_data[0]
+
+    async def ask(self, host: str, sending: Sending) -> None:
+        """Sends a request, and waits for the head of its response.
+
+        Raises: ApiError, OSError, h11.ProtocolError.
+        """
+        http = self._http
+        headers = [("host", host), *sending.headers]
+        if sending.more is not None:
+            if not any(name == "content-length" for name, _ in headers):
+                headers.append(("transfer-encoding", "chunked"))
+        elif sending.body or sending.method in ("POST", "PUT", "PATCH"):
+            headers.append(("content-length", str(len(sending.body))))
+        fields = [(name.title().encode(), value.strip().encode(errors="replace")) for name, value in headers]
+        head = http.send(h11.Request(method=sending.method, target=sending.target, headers=fields))
+        if sending.more is None and len(sending.body) <= _SMALL_BYTES:
+            await self.tls.write(head + http.send(h11.Data(sending.body)) + http.send(h11.EndOfMessage()))
+        else:
+            self._sender = asyncio.create_task(self._send(head, sending))
+        while True:
+            event = await next_event(http, self.tls)
+            assert isinstance(event, h11.Response | h11.InformationalResponse)
+            if event.status_code > 199 or event.status_code == 101:
+                self.status, self.headers = event.status_code, headers_of(event)
+                return
+
+    async def _send(self, head: bytes, sending: Sending) -> None:
+        try:
+            await self.tls.write(head)
+            for at in range(0, len(sending.body), _SMALL_BYTES):
+                await self.tls.write(self._http.send(h11.Data(sending.body[at : at + _SMALL_BYTES])))
+            while sending.more is not None and (data := await sending.more()):
+                await self.tls.write(self._http.send(h11.Data(data)))
+            if end := self._http.send(h11.EndOfMessage()):
+                await self.tls.write(end)
+        except (OSError, h11.ProtocolError):
+            # The body has broken off. The end of the connection tells the server and the reader.
+            self.line.close()
+
+    async def read(self) -> bytes:
+        """Returns the next piece of the response's body, and b"" at its end. Raises: as `ask`."""
+        event = await next_event(self._http, self.tls)
+        return bytes(event.data) if isinstance(event, h11.Data) else b""
+
+    async def read_all(self, limit: int, room: asyncio.Semaphore) -> bytes:
+        """Returns the whole body, unpacked. A large one is read on only when it has a place in `room`.
+
+        Raises: as `ask`, zlib.error, and RemoteError beyond `limit`.
+        """
+        body = bytearray()
+        async with aclosing(self._pieces(limit)) as pieces:
+            async for piece in pieces:
+                body += piece
+                if len(body) > _LARGE_BYTES:
+                    release_memory_soon()
+                    async with room:
+                        try:
+                            async for rest in pieces:
+                                body += rest
+                            return bytes(body)
+                        finally:
+                            # An error's traceback would keep it.
+                            body.clear()
+        return bytes(body)
+
+    async def _pieces(self, limit: int) -> AsyncGenerator[bytes, None]:
+        found = dict(self.headers)
+        received = 0
+        unpacked = 0
+        packing = PACKED.get(found.get("content-encoding", "").lower())
+        unpacker = zlib.decompressobj(packing) if packing else None
+
+        def check(size: int) -> None:
+            if size > limit:
+                raise RemoteError(Why.BAD_ANSWER, f"the response has more than {limit} bytes")
+
+        check(int(found.get("content-length", 0)))
+        while data := await self.read():
+            check(received := received + len(data))
+            if unpacker is None:
+                yield data
+                continue
+            while not unpacker.eof and (piece := unpacker.decompress(data, _UNPACKED_PIECE_BYTES)):
+                check(unpacked := unpacked + len(piece))
+                yield piece
+                data = unpacker.unconsumed_tail
+                await asyncio.sleep(0)
+        if unpacker is not None and received and not unpacker.eof:
+            raise zlib.error("the compressed body has broken off")
+
+    def recycle(self) -> bool:
+        """Prepares for another request, and returns whether the connection can carry one."""
+        with suppress(h11.LocalProtocolError):
+            self._http.start_next_cycle()
+            return not self.early_bytes and self.tls.is_quiet and self.line.is_quiet
+        return False
+
+    def close(self) -> None:
+        """Ends the connection."""
+        if self._sender is not None:
+            self._sender.cancel()
+        self.line.close()

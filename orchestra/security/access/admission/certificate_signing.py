@@ -1,0 +1,137 @@
+"""Authorizes writes to CertificateSigningRequests, and lets the masters sign the approved ones."""
+
+from collections.abc import Callable
+from typing import Final
+from weakref import WeakMethod
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects.certificate_requests import applicant_of, client_refusal
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST
+from orchestra.objects.strategies.certificate_signing_request import (
+    CLIENT_SIGNER,
+    decisions_of,
+)
+from orchestra.pb import core
+from orchestra.pb.certificates import CertificateSigningRequest, CertificateSigningRequestSpec
+from orchestra.pb.trust_v1_pb2 import Credential
+from orchestra.security.access.authn.credential_cache import Records
+from orchestra.security.access.authn.credentials import TTL_SECONDS_MAX, Credentials
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import SUPERUSERS, Attributes, User
+from orchestra.security.pki.certificates import issue_requested, lookup_key
+from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
+
+_SECONDS_MAX: Final = 365 * 86400
+# As in Kubernetes, a certificate begins this much earlier, for verifiers whose clocks are behind.
+_BACKDATE_SECONDS: Final = 300
+# From this duration on it also ends that much earlier, so that it lasts exactly as long as was asked.
+_LONG_SECONDS: Final = 8 * 3600
+
+
+async def review_request(
+    new: CertificateSigningRequest, old: CertificateSigningRequest | None, subresource: str
+) -> str:
+    """Checks a write to a CertificateSigningRequest, and records the caller in a new one.
+
+    Returns why the write is refused, or "" if it is not. Raises: Denied.
+    """
+    caller = CALLER.get()
+    spec = new.spec
+    if old is None:
+        _name_requester(spec, caller.user)
+        if spec.signerName == CLIENT_SIGNER:
+            applicant = applicant_of(spec.request)
+            if SUPERUSERS in applicant.groups:
+                return f"use of {CLIENT_SIGNER} signer with {SUPERUSERS} group is not allowed"
+            if why := client_refusal(applicant, spec.usages):
+                caller.warn(f"the masters will not sign this request: {why}")
+    elif subresource == "approval" or decisions_of(new) != decisions_of(old):
+        await require_for_signer("approve", spec.signerName)
+    elif new.status != old.status:
+        await require_for_signer("sign", spec.signerName)
+    return ""
+
+
+def _name_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
+    spec.username = user.name
+    spec.groups[:] = user.groups
+    spec.ClearField("uid")
+    spec.ClearField("extra")
+    if user.uid:
+        spec.uid = user.uid
+    for key, value in user.extra:
+        spec.extra[key].items.append(value)
+
+
+async def require_for_signer(verb: str, signer: str) -> None:
+    """Raises Denied unless the caller may use `verb` on a signer, by its name or as `example.com/*`."""
+    caller = CALLER.get()
+    asked = Attributes(verb, CERTIFICATE_SIGNING_REQUEST.group, "signers", name=signer)
+    if not await caller.may(asked._replace(name=f"{signer.partition('/')[0]}/*")):
+        await caller.require(asked)
+
+
+class MasterAuthority:
+    """The masters' certificate authority, in the form that the controllers use (their Authority)."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+        self._listeners: list[WeakMethod[Callable[[], None]]] = []
+        records.keys.subscribe(self._changed)
+
+    def notify(self, method: Callable[[], None]) -> None:
+        """Adds a method to call when the keys change.
+
+        It is held weakly, so that the caches of a leader's term are freed when the term ends.
+        """
+        self._listeners = [*(each for each in self._listeners if each()), WeakMethod(method)]
+
+    def _changed(self) -> None:
+        for listener in self._listeners:
+            if method := listener():
+                method()
+
+    async def token_key(self) -> str:
+        """Returns the id of the key that signs new tokens. Raises: NotSupported, Unavailable."""
+        await self._records.keys.ready()
+        return self._records.keys.trust.authorities[-1].id
+
+    def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
+        """Signs a token of the account that ends with the Secret."""
+        its = account.metadata
+        now = self._records.now_seconds()
+        claims = Claims(key, its.namespace, its.name, its.uid, DEFAULT_AUDIENCES, now, now + TTL_SECONDS_MAX)
+        bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
+        return sign(bound, self._records.keys.keyring.token_keys[key])
+
+    def certificates(self) -> bytes:
+        """Returns the CA certificates that clients trust, as PEM. An open cluster has none."""
+        keys = self._records.keys
+        return keys.certificate().authorities if keys.trust.keyring_version else b""
+
+    def front_proxy_certificates(self) -> bytes:
+        """Returns the CA certificates by which aggregated servers know the masters, as PEM."""
+        return self._records.keys.front_proxy_authorities()
+
+    async def sign(self, request: CertificateSigningRequest) -> bytes:
+        """Records the user, so that it can be revoked, and returns its certificate. Raises: ApiError."""
+        try:
+            applicant = applicant_of(request.spec.request)
+        except ValueError as problem:
+            raise BadRequest(f"the request {problem}") from None
+        if why := client_refusal(applicant, request.spec.usages):
+            raise BadRequest(why)
+        records = self._records
+        (name,) = applicant.names
+        await records.ready()
+        seconds = min(request.spec.expirationSeconds or _SECONDS_MAX, _SECONDS_MAX)
+        if seconds >= _LONG_SECONDS:
+            seconds -= _BACKDATE_SECONDS
+        begins = max(records.now_seconds() - _BACKDATE_SECONDS, 0)
+        wanted = Credential(type=Credential.USER, name=name, groups=applicant.groups)
+        ends = await Credentials(records).certify(wanted, lookup_key(applicant.key), seconds)
+        signer, chain = records.keys.signer()
+        # The clock may have reached the next second since `begins`.
+        validity = begins, min(ends, begins + _BACKDATE_SECONDS + seconds)
+        enciphers = "key encipherment" in request.spec.usages
+        return issue_requested(name, applicant.groups, applicant.key, signer, validity, enciphers) + chain

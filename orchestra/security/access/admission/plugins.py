@@ -1,0 +1,354 @@
+"""The plugins of admission that depend on the caller: no escalation, bounded counts, and warnings."""
+
+import asyncio
+from collections.abc import Collection, Sequence
+from ipaddress import ip_address
+from itertools import islice
+from time import perf_counter
+from typing import ClassVar, Final
+
+from orchestra.base.errors import Forbidden, forbidden, not_found
+from orchestra.objects.codec import to_manifest
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import (
+    BY_NAME,
+    CERTIFICATE_SIGNING_REQUEST,
+    CLUSTER_ROLE,
+    CLUSTER_ROLE_BINDING,
+    CLUSTER_TRUST_BUNDLE,
+    CSI_NODE,
+    LEASE,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    RESOURCE_SLICE,
+    ROLE,
+    ROLE_BINDING,
+    SERVICE,
+    SERVICE_CIDR,
+    Kind,
+    UntypedObject,
+)
+from orchestra.objects.network.cluster_ips import addresses_of
+from orchestra.objects.network.ranges import joined, service_networks
+from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.pb import rbac
+from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
+from orchestra.security.access.admission.validating_policies import ReadableParameters
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.filters.audit import REQUEST
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.auth.model import EVERYTHING, Attributes, User
+from orchestra.security.auth.rules import covers, rights_of
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Range
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
+from orchestra.store.objects.authors import Author
+from orchestra.store.objects.encoding import public
+
+# The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
+_RIGHTS_MAX: Final = 5000
+_SHOWN_MAX: Final = 10
+_TURN_SECONDS: Final = 0.002
+
+
+def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin, ...]:
+    """The plugins that the API's ObjectStore has beside the built-in ones, in their order."""
+    return (
+        AuditedObject(gate, store),
+        NodeRestriction(gate, store),
+        RightToCreate(gate, store),
+        CallerObjects(gate, store),
+        NoEscalation(gate, store),
+        ReadableParameters(gate),
+        TrustBundleAttest(gate, store),
+        SigningRequests(gate, store),
+        PodSecurityWarnings(gate, store),
+        ForeignAddressWarning(gate, store),
+    )
+
+
+def calling_author(gate: Gate, store: SealedStore) -> Author:
+    """Returns the caller of the current call, as webhooks and admission policies see it."""
+    caller = CALLER.get()
+
+    def annotate(key: str, value: str, quoted: Kind | None) -> None:
+        if quoted is None or _audits_objects(gate, store, quoted):
+            caller.add_annotation(key, value)
+
+    user = caller.user
+    return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
+
+
+def _audits_objects(gate: Gate, store: SealedStore, kind: Kind) -> bool:
+    """Whether the audit log gets the contents of a kind's objects. It never gets encrypted ones."""
+    return gate.audit.level == REQUEST and not store.encrypts(kind)
+
+
+class _CallerPlugin(Plugin):
+    operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
+    needs_caller = True
+
+    def __init__(self, gate: Gate, store: SealedStore) -> None:
+        self._gate = gate
+        self._store = store
+
+
+class AuditedObject(_CallerPlugin):
+    """Adds a written object to the call's record, if the audit log wants requests, unless it is encrypted."""
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        is_routine = subresource == "status" and kind is not CERTIFICATE_SIGNING_REQUEST
+        return operation in self.operations and not is_routine
+
+    async def admit(self, request: Request) -> None:
+        if _audits_objects(self._gate, self._store, request.kind):
+            manifest = await request.aside(lambda: to_manifest(public(request.obj)))
+            CALLER.get().annotate("requestObject", manifest)
+
+
+class NodeRestriction(_CallerPlugin):
+    """Confines a node to its own objects, and keeps it from attracting pods or traffic to itself."""
+
+    kinds = (NODE, POD, PERSISTENT_VOLUME_CLAIM, LEASE, CSI_NODE, RESOURCE_SLICE, CERTIFICATE_SIGNING_REQUEST)
+    operations = (CREATE, UPDATE, DELETE)
+    subresources = None
+
+    async def mutate(self, request: Request) -> None:
+        """Checks early, because a write that changes nothing skips `admit` and returns the object."""
+        node = CALLER.get().user.node
+        if not node:
+            return
+        from orchestra.security.access.authz.node_restriction import refusal
+
+        if why := refusal(node, request):
+            raise request.forbidden(why)
+        if request.kind is POD and request.operation is CREATE:
+            nodes = self._gate.policy.cache(NODE)
+            await self._gate.policy.catch_up()
+            owner = nodes.get("", node)
+            if owner is None:
+                raise not_found(NODE.resource, node)
+            expected = owner.metadata.uid
+            given = request.obj.metadata.ownerReferences[0].uid
+            if given != expected:
+                raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
+
+    async def mutate_again(self, request: Request) -> None:
+        """What a webhook has added is not the node's doing."""
+
+
+class RightToCreate(_CallerPlugin):
+    """Demands the right to create, which an apply or an update that creates has not asked for.
+
+    Their path has the name, so a rule with `resourceNames` is enough for them, as in Kubernetes.
+    """
+
+    operations = (CREATE,)
+
+    async def admit(self, request: Request) -> None:
+        caller = CALLER.get()
+        form = request.how.view or request.kind
+        if not caller.user.is_superuser:
+            await caller.require(
+                Attributes("create", form.group, form.plural, request.namespace, request.name)
+            )
+
+
+class CallerObjects(_CallerPlugin):
+    """Holds callers who are no cluster-admin to the master's --caller-objects."""
+
+    subresources = ("", "scale")
+
+    async def admit(self, request: Request) -> None:
+        kind = request.kind
+        new = request.obj
+        old = request.old
+        user = CALLER.get().user
+        limit = self._gate.limits.objects
+        wrong = ""
+        if not limit or user.is_superuser:
+            return
+        if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
+            wrong = f"it asks for more than {limit} replicas"
+        elif old is None:
+            prefix = kind.key(new.metadata.namespace, "").encode()
+            found = await self._store.range(
+                Range(prefix, prefix_end(prefix), count_only=True, serializable=True)
+            )
+            if found.count >= limit:
+                wrong = f"there are already {limit} {kind.plural}{' in this namespace' * kind.namespaced}"
+        if wrong and not await self._gate.allows(user, EVERYTHING):
+            raise _forbidden(
+                kind, new, f"exceeded quota: {wrong}, the limit of the master's --caller-objects"
+            )
+
+
+class NoEscalation(_CallerPlugin):
+    """Lets a role or a binding grant only rights that its writer has, unless it may escalate or bind."""
+
+    kinds = (ROLE, CLUSTER_ROLE, ROLE_BINDING, CLUSTER_ROLE_BINDING)
+
+    async def admit(self, request: Request) -> None:
+        user = CALLER.get().user
+        if user.is_superuser or _changes_only_ownership(request.obj, request.old):
+            return
+        if request.kind in (ROLE, CLUSTER_ROLE):
+            await self._check_role(user, request.kind, request.obj, request.old)
+        else:
+            await self._check_binding(user, request)
+
+    async def _check_role(
+        self, user: User, kind: Kind, new: UntypedObject, old: UntypedObject | None
+    ) -> None:
+        # As in Kubernetes, a rule with resourceNames counts only for a request that has the name in its path.
+        name = "" if CALLER.get().verb == "create" else new.metadata.name
+        if await self._gate.allows(
+            user, Attributes("escalate", kind.group, kind.plural, new.metadata.namespace, name)
+        ):
+            return
+        if kind is CLUSTER_ROLE and any(
+            each is not None and each.HasField("aggregationRule") for each in (new, old)
+        ):
+            raise _forbidden(kind, new, "must have cluster-admin privileges to use the aggregationRule")
+        await self._check_held(user, kind, new, new.rules)
+
+    async def _check_binding(self, user: User, request: Request) -> None:
+        new = request.obj
+        roles = BY_NAME[new.roleRef.kind]
+        name = new.roleRef.name
+        # A denial also brings the caches up to date, for the role below.
+        if await self._gate.allows(
+            user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
+        ):
+            return
+        role = self._gate.policy.role_of(new)
+        if role is None and request.dry_run:
+            role = request.how.planned_object(roles, new.metadata.namespace if roles.namespaced else "", name)
+        if role is None:
+            raise not_found(roles.resource, name)
+        await self._check_held(user, request.kind, new, role.rules)
+
+    async def _check_held(
+        self, user: User, kind: Kind, new: UntypedObject, rules: Sequence[rbac.PolicyRule]
+    ) -> None:
+        held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
+        # With many operators, `admin` has more single rights than the limit. Its holders have the same rules.
+        same_rules = {rule.SerializeToString() for rule in held}
+        others = (rule for rule in rules if rule.SerializeToString() not in same_rules)
+        granted = list(islice(rights_of(others), _RIGHTS_MAX + 1))
+        if len(granted) > _RIGHTS_MAX:
+            raise _forbidden(kind, new, f"it grants more than {_RIGHTS_MAX} single rights: split the role")
+        missing = []
+        turn_ends = 0.0
+        for right in granted:
+            if not covers(held, right):
+                missing.append(_words(right))
+            if len(missing) > _SHOWN_MAX:
+                break
+            if (now := perf_counter()) > turn_ends:
+                turn_ends = now + _TURN_SECONDS
+                await asyncio.sleep(0)
+        if missing:
+            shown = ", ".join(missing[:_SHOWN_MAX]) + ", …" * (len(missing) > _SHOWN_MAX)
+            groups = " ".join(f'"{each}"' for each in user.groups)
+            who = f'user "{user.name}" (groups=[{groups}])'
+            raise _forbidden(
+                kind, new, f"{who} is attempting to grant RBAC permissions not currently held: {shown}"
+            )
+
+
+def _changes_only_ownership(new: UntypedObject, old: UntypedObject | None) -> bool:
+    """Whether an update changes only finalizers and owners, as a controller does that cleans up."""
+    if old is None:
+        return False
+    new = copy_of(new)
+    old = copy_of(old)
+    for obj in (new, old):
+        for field in ("finalizers", "ownerReferences", "managedFields"):
+            obj.metadata.ClearField(field)
+    return bool(public(new) == public(old))
+
+
+class TrustBundleAttest(_CallerPlugin):
+    """Demands the right to attest for the signer that a ClusterTrustBundle names."""
+
+    kinds = (CLUSTER_TRUST_BUNDLE,)
+
+    async def admit(self, request: Request) -> None:
+        if request.obj.spec.signerName and not CALLER.get().user.is_superuser:
+            await require_for_signer("attest", request.obj.spec.signerName)
+
+
+class SigningRequests(_CallerPlugin):
+    """Records who asks for a certificate, and demands the rights to approve and to sign."""
+
+    kinds = (CERTIFICATE_SIGNING_REQUEST,)
+    subresources = None
+
+    async def admit(self, request: Request) -> None:
+        if why := await review_request(request.obj, request.old, request.subresource):
+            raise request.forbidden(why)
+
+
+class PodSecurityWarnings(_CallerPlugin):
+    """Warns and audits where a pod or a template violates the levels `warn` and `audit` of its namespace."""
+
+    subresources = ("", "ephemeralcontainers")
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        has_pods = kind is POD or strategy_of(kind).pod_template(kind.new()) is not None
+        return has_pods and super().wants(kind, operation, subresource)
+
+    async def admit(self, request: Request) -> None:
+        kind = request.kind
+        new = request.obj
+        old = request.old
+        pod = new if kind is POD else strategy_of(kind).pod_template(new)
+        if pod is None or (kind is POD and old is not None and old.spec == new.spec):
+            return
+        namespaces = self._gate.policy.cache(NAMESPACE)
+        await namespaces.wait_revision(1)
+        if (namespace := namespaces.get("", new.metadata.namespace)) is None:
+            return
+        warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
+        if warn != PRIVILEGED and (wrong := await request.aside(lambda: violations(pod, warn))):
+            CALLER.get().warn(f"would violate {wrong}")
+        if audit != PRIVILEGED and (wrong := await request.aside(lambda: violations(pod, audit))):
+            CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
+
+
+class ForeignAddressWarning(_CallerPlugin):
+    """Warns of a cluster IP outside of the service range."""
+
+    kinds = (SERVICE,)
+
+    async def admit(self, request: Request) -> None:
+        new = request.obj
+        old = request.old
+        for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
+            cidrs = self._gate.policy.cache(SERVICE_CIDR)
+            await cidrs.wait_revision(self._store.revision)
+            networks = service_networks(cidrs.list())
+            if networks and not any(ip_address(address) in each for each in networks):
+                CALLER.get().warn(
+                    f"the cluster IP {address} is outside of the service range {joined(networks)}: "
+                    "it hides any machine with that address from pods and nodes"
+                )
+
+
+def _words(right: Attributes) -> str:
+    resource = ".".join(filter(None, (right.resource, right.group)))
+    return " ".join(
+        filter(
+            None, (right.verb, right.path, "/".join(filter(None, (resource, right.subresource))), right.name)
+        )
+    )
+
+
+def _forbidden(kind: Kind, obj: UntypedObject, why: str) -> Forbidden:
+    name = obj.metadata.name
+    return forbidden(kind.resource, name, why)

@@ -1,0 +1,102 @@
+"""Where admission policies meet roles: the variable `authorizer`, and who may hand parameters to a policy."""
+
+from typing import TYPE_CHECKING
+
+from orchestra.base.errors import Forbidden, Violation, invalid
+from orchestra.objects.kinds import (
+    VALIDATING_ADMISSION_POLICY,
+    VALIDATING_ADMISSION_POLICY_BINDING,
+    UntypedObject,
+)
+from orchestra.objects.kinds.registry import Registry
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.auth.controller_rights import allows_controller
+from orchestra.security.auth.model import Attributes, User, service_account_user
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
+from orchestra.store.objects.authors import Author
+
+if TYPE_CHECKING:
+    from orchestra.objects.cel import AccessCheck, Decision
+
+
+async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decision":
+    """Answers an expression's question by the roles. Raises: Unavailable."""
+    from orchestra.objects.cel import Decision
+
+    account = check.service_account
+    user = User(author.name, author.groups) if account is None else service_account_user(*account)
+    asked = Attributes(
+        check.verb,
+        check.group,
+        check.resource,
+        check.namespace,
+        check.name,
+        check.subresource,
+        path=check.path,
+    )
+    if allows_controller(user, asked):
+        return Decision(True, "allowed by the role of this controller in Kubernetes")
+    try:
+        is_allowed = await gate.allows(user, asked)
+        return Decision(is_allowed, gate.policy.reason(user, asked) if is_allowed else "")
+    except Forbidden as error:
+        return Decision(False, error=error.message)
+
+
+class ReadableParameters(Plugin):
+    """Lets a caller name only parameters that it may read: a policy's messages could show them."""
+
+    kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
+    operations = (CREATE, UPDATE)
+    needs_caller = True
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+
+    async def admit(self, request: Request) -> None:
+        caller = CALLER.get()
+        spec = request.obj.spec
+        is_policy = request.kind is VALIDATING_ADMISSION_POLICY
+        field, *others = ("paramKind",) if is_policy else ("paramRef", "policyName")
+        is_same = request.old is not None and all(
+            getattr(spec, each) == getattr(request.old.spec, each) for each in (field, *others)
+        )
+        if is_same or not spec.HasField(field) or caller.user.is_superuser:
+            return
+        asked, lacks = self._for_policy(request.obj) if is_policy else await self._for_binding(spec)
+        if not await caller.may(asked):
+            why = f'Forbidden: user "{caller.user.name}" {lacks}'
+            raise invalid(
+                request.kind.kind, request.name, [Violation(f"spec.{field}", why, "FieldValueForbidden")]
+            )
+
+    def _for_policy(self, policy: UntypedObject) -> tuple[Attributes, str]:
+        kind = policy.spec.paramKind
+        return Attributes("get", *_resource(self._gate.policy.kinds, policy), "*", "*"), (
+            'must have "get" permission on all objects of the referenced paramKind '
+            f"(kind={kind.kind}, apiVersion={kind.apiVersion})"
+        )
+
+    async def _for_binding(self, spec: UntypedObject) -> tuple[Attributes, str]:
+        reference = spec.paramRef
+        policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
+        await self._gate.catch_up()
+        group, resource = _resource(self._gate.policy.kinds, policies.get("", spec.policyName))
+        verb = "get" if reference.name else "list"
+        lacks = f'does not have "{verb}" permission on the object referenced by paramRef'
+        if resource == "*":
+            lacks = (
+                f'does not have "{verb}" permission for all groups, versions and resources, which it needs '
+                f"while the policy {spec.policyName} or its paramKind cannot be found"
+            )
+        return Attributes(verb, group, resource, reference.namespace, reference.name), lacks
+
+
+def _resource(kinds: Registry, policy: UntypedObject) -> tuple[str, str]:
+    """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""
+    if policy is None or not policy.spec.HasField("paramKind"):
+        return "*", "*"
+    kind = policy.spec.paramKind
+    form = kinds.named(kind.apiVersion, kind.kind)
+    return kind.apiVersion.rpartition("/")[0], "*" if form is None else form.plural

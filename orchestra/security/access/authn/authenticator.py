@@ -1,0 +1,240 @@
+"""Authentication: finds the user behind a certificate, a token or a local connection.
+
+A signature proves nothing by itself. Each call looks its caller up in the masters' records, so a revoked
+credential stops working at once, and no certificate needs to expire.
+"""
+
+import hashlib
+import hmac
+import os
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
+from orchestra.base.system.local_sockets import is_local
+from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
+from orchestra.pb.trust_v1_pb2 import Credential
+from orchestra.security.access.authn.credential_cache import Records
+from orchestra.security.access.authn.local_callers import LocalCallers
+from orchestra.security.access.authz.authorizer import Policy
+from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
+from orchestra.security.auth import model, node_authorizer
+from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, User
+from orchestra.security.auth.tokens import token_hash, token_id
+from orchestra.security.pki.certificates import subject_of
+from orchestra.security.pki.service_account_tokens import API_AUDIENCES, Claims, verify
+
+_TOKENS_CACHED: Final = 2048
+_EXTRA: Final = "authentication.kubernetes.io/"
+_NEW_TOKEN: Final = "get a new join string with `orchestra token create`"
+_HOW: Final = (
+    "on a master, run `orchestra token create` for a machine's --join, or `orchestra user create NAME` for a "
+    "person's context"
+)
+_NO_TLS: Final = f"this cluster takes calls only over TLS and with credentials: {_HOW}"
+_NO_CREDENTIALS: Final = f"the call has no credentials: {_HOW}"
+_NOT_THE_OWNER: Final = (
+    f"only root and the master's own user, outside of pods, may call without credentials: {_HOW}"
+)
+_ROOT_UNSEEN: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
+
+
+class Identity(NamedTuple):
+    """An authenticated user, and the credential that proved who it is."""
+
+    user: User
+    # The id of the stored credential, or "" if there is none.
+    credential: str = ""
+    # The Unix time at which the credential expires, or 0 if it never does.
+    expires_seconds: int = 0
+    # Those of the wanted audiences that its token is for.
+    audiences: tuple[str, ...] = ()
+
+
+class UnknownCredential(Unauthorized):
+    """The caches do not have it. They may be behind."""
+
+
+class RetiredToken(Unauthorized):
+    """A ServiceAccount's token from before the authority was replaced. Its pod has a newer one."""
+
+
+class Authenticator:
+    """Until `attach` it knows only masters and local callers: the peer port opens before the store."""
+
+    def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
+        self._keys = keys
+        self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
+        self._local = LocalCallers() if trusts_local else None
+        self._attached: tuple[Records, Policy] | None = None
+
+    def attach(self, records: Records, policy: Policy) -> None:
+        """The store is open."""
+        self._attached = records, policy
+
+    @property
+    def caches(self) -> tuple[Records, Policy]:
+        """The caches of credentials and of roles. Raises: Unavailable before `attach`."""
+        if self._attached is None:
+            raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
+        return self._attached
+
+    async def identify(self, context: Context, token: str) -> Identity:
+        """The caller, whether or not its credential has expired. Raises: Unauthorized, Unavailable."""
+        origin = context.origin()
+        certificate = context.peer_certificate()
+        if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
+            return Identity(UNSECURED)
+        try:
+            nearby = origin.socket is not None and is_local(origin.socket)
+            if not origin.has_tls and not nearby:
+                raise Unauthorized(_NO_TLS)
+            if token:
+                return self.of_token(token)
+            if certificate and origin.authority:
+                return self._of_certificate(certificate, origin.authority)
+            if not nearby or self._local is None:
+                raise Unauthorized(_NO_CREDENTIALS)
+            user = await self._local.user_of(origin)
+        except OSError as error:
+            raise Unavailable(f"cannot tell where the call comes from: {error}", not_done=True) from error
+        if user is None:
+            raise Unauthorized(_NOT_THE_OWNER + _ROOT_UNSEEN * bool(os.geteuid()))
+        return Identity(user)
+
+    async def is_local(self, context: Context) -> bool:
+        """Whether the peer rule would let this caller in."""
+        origin = context.origin()
+        return bool(
+            self._local and origin.socket and is_local(origin.socket) and await self._local.user_of(origin)
+        )
+
+    def check_expiry(self, identity: Identity) -> None:
+        """Raises Unauthorized if an identity's credential has expired, and says how to get a new one."""
+        if not 0 < identity.expires_seconds <= self.caches[0].now_seconds():
+            return
+        when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        name = identity.user.name
+        if AUTHENTICATED not in identity.user.groups:
+            raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
+        own = self.caches[0].by_id.get(identity.credential)
+        if own is not None and own.HasField("session"):
+            raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
+        command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
+        raise Unauthorized(
+            f'the credentials of "{name}" expired at {when}: get new ones with `orchestra {command}`'
+        )
+
+    def of_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
+        """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
+        if not (id_ := token_id(token)):
+            return self._of_service_account(token, audiences)
+        found = self.caches[0].by_id.get(id_)
+        if found is None or not hmac.compare_digest(found.token_hash, token_hash(token)):
+            raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW}")
+        if found.HasField("session") and not found.session.has_begun:
+            raise UnknownCredential("this is the code of a link to the dashboard, and no token")
+        if found.name == UNSECURED.name and self._keys.is_secure:
+            raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
+        return _identity(found)._replace(audiences=_shared(API_AUDIENCES, audiences))
+
+    def _of_certificate(self, certificate: bytes, signer: bytes) -> Identity:
+        try:
+            subject, authority = subject_of(certificate), authority_id(signer)
+        except BadRequest as error:
+            raise Unauthorized(f"{error}: {_HOW}") from None
+        if self._keys.is_master(subject, authority):
+            return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
+        if subject.is_server:
+            raise Unauthorized(
+                f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '
+                "with --join and the string of `orchestra token create --role master`"
+            )
+        found = self.caches[0].by_key.get(subject.public_key)
+        if found is None and subject.name.startswith(model.NODE_PREFIX):
+            node = subject.name.removeprefix(model.NODE_PREFIX)
+            raise UnknownCredential(
+                f'the certificate of node "{node}" was revoked: {_NEW_TOKEN}, and start the agent with --join'
+            )
+        again = f"get a new one with `orchestra user create {subject.name}`"
+        if found is None:
+            raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {again}')
+        if found.type != Credential.NODE and authority not in self._keys.unretired:
+            raise Unauthorized(
+                f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {again}'
+            )
+        identity = _identity(found)
+        extra = (f"{_EXTRA}credential-id", f"X509SHA256={hashlib.sha256(certificate).hexdigest()}")
+        return identity._replace(user=identity.user._replace(extra=(extra,)))
+
+    def _of_service_account(self, token: str, wanted: Sequence[str]) -> Identity:
+        records, policy = self.caches
+        try:
+            claims = self._verify(token)
+        except Unauthorized as error:
+            # Its key may be a moment old.
+            raise UnknownCredential(error.message) from None
+        audiences = _shared(claims.audiences, wanted)
+        if claims.key not in self._keys.unretired:
+            raise RetiredToken(
+                f"the token is from a retired authority: get a new one with "
+                f"`orchestra create token {claims.account}`"
+            )
+        bound = [(policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)]
+        if claims.pod:
+            bound.append((policy.cache(POD), claims.pod, claims.pod_uid))
+        if claims.secret:
+            bound.append((policy.cache(SECRET), claims.secret, claims.secret_uid))
+        if claims.node and not claims.pod:
+            bound.append((policy.cache(NODE), claims.node, claims.node_uid))
+        for cache, name, uid in bound:
+            found = cache.get(claims.namespace, name)
+            if found is None or found.metadata.uid != uid:
+                raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
+        if claims.holder and claims.holder not in records.by_id:
+            raise UnknownCredential("the token was revoked together with its pod's node")
+        return Identity(_account_user(claims), "", claims.expires_seconds, audiences)
+
+
+def _shared(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
+    """Returns the wanted audiences that a token has; by default, those of the API. Raises: Unauthorized."""
+    is_for_api = any(each in API_AUDIENCES for each in own)
+    if wanted:
+        shared = tuple(each for each in wanted if each in own or (is_for_api and each in API_AUDIENCES))
+    else:
+        shared = tuple(each for each in own if each in API_AUDIENCES)
+    if not shared:
+        named = '" or "'.join((wanted or API_AUDIENCES[:1])[:8])
+        raise Unauthorized(f'the token is not for the audience "{named:.1000}"')
+    return shared
+
+
+def _account_user(claims: Claims) -> User:
+    extra = {
+        "credential-id": claims.id and f"JTI={claims.id}",
+        "node-name": claims.node,
+        "node-uid": claims.node_uid,
+        "pod-name": claims.pod,
+        "pod-uid": claims.pod_uid,
+    }
+    return model.service_account_user(claims.namespace, claims.account)._replace(
+        uid=claims.account_uid, extra=tuple((_EXTRA + key, value) for key, value in extra.items() if value)
+    )
+
+
+def _identity(credential: Credential) -> Identity:
+    if credential.type == Credential.NODE:
+        user = model.node_user(credential.name)
+    elif credential.type == Credential.USER:
+        user = User(credential.name, (*credential.groups, AUTHENTICATED))
+    else:
+        group = (
+            node_authorizer.MASTER_JOINERS
+            if credential.type == Credential.MASTER_TOKEN
+            else node_authorizer.AGENT_JOINERS
+        )
+        user = User(f"system:bootstrap:{credential.id}", (group,))
+    return Identity(user, credential.id, credential.expires_seconds)

@@ -1,0 +1,138 @@
+"""The sessions of browsers: a user gets a code that works once, and the browser trades it for a token.
+
+A session is a stored credential with its user's name and groups, so every master knows it, and it ends when
+the user is revoked. It never outlasts the credential with which it was asked for.
+"""
+
+import hmac
+import os
+from typing import Final
+
+from orchestra.base.errors import BadRequest, Forbidden, Unauthorized
+from orchestra.objects.copying import copy_of
+from orchestra.pb.trust_v1_pb2 import Credential
+from orchestra.security.access.authn.credential_cache import CredentialChange, Records
+from orchestra.security.access.authn.credentials import Credentials
+from orchestra.security.access.calls import Caller
+from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED
+from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
+
+CODE_SECONDS: Final = 15 * 60
+DEFAULT_SECONDS: Final = 12 * 3600
+SECONDS_MAX: Final = 30 * 86400
+# A further session of a user ends the oldest one.
+SESSIONS_MAX: Final = 16
+_EXPIRED_MAX: Final = 50
+_AGAIN: Final = "run `orchestra dashboard` for a new link"
+
+
+def _new_token(id_: str = "") -> str:
+    token = new_token(os.urandom(TOKEN_RANDOM_BYTES))
+    return id_ + token[len(id_) :]
+
+
+class Sessions:
+    """Every method raises ApiError."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+
+    async def offer(self, caller: Caller, seconds: int) -> str:
+        """Stores a session that has not begun, and returns its code. 0 seconds stand for the default."""
+        if not 0 <= seconds <= SECONDS_MAX:
+            raise BadRequest(f"a session lasts at most {SECONDS_MAX // 86400} days")
+        records = self._records
+        user = caller.user
+        code = _new_token()
+        now = records.now_seconds()
+        ends = min(now + (seconds or DEFAULT_SECONDS), self._end_of(caller))
+        new = Credential(
+            id=token_id(code),
+            type=Credential.USER,
+            name=user.name,
+            groups=[group for group in user.groups if group != AUTHENTICATED],
+            token_hash=token_hash(code),
+            created_seconds=now,
+            expires_seconds=min(now + CODE_SECONDS, ends),
+            session=Credential.Session(ends_seconds=ends),
+        )
+
+        def plan() -> CredentialChange:
+            sessions = [each for each in records.by_id.values() if each.HasField("session")]
+            expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
+            own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
+            own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
+            return Credentials(records).with_room(new, [*expired, *own[SESSIONS_MAX - 1 :]])
+
+        await records.change_credentials(plan)
+        return code
+
+    def _end_of(self, caller: Caller) -> int:
+        """Returns when the caller's own credential ends, if it is one that a person signs in with."""
+        user = caller.user
+        own = self._records.by_id.get(caller.credential)
+        if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
+            return 1 << 62
+        if own is None or own.type != Credential.USER or own.HasField("session"):
+            raise Forbidden(
+                "only a person with credentials of its own gets a link: for a ServiceAccount, paste the "
+                "token of `orchestra create token` into the page"
+            )
+        return own.expires_seconds or 1 << 62
+
+    def _stored(self, token: str) -> Credential | None:
+        found = self._records.by_id.get(token_id(token))
+        if (
+            found is None
+            or not found.HasField("session")
+            or found.expires_seconds <= self._records.now_seconds()
+        ):
+            return None
+        return found if hmac.compare_digest(found.token_hash, token_hash(token)) else None
+
+    async def _find(self, token: str) -> Credential | None:
+        """Returns the session of a token or a code. Another master may have stored it a moment ago."""
+        if token_id(token) and self._stored(token) is None:
+            await self._records.catch_up()
+        return self._stored(token)
+
+    async def begin(self, code: str) -> str:
+        """Trades a code for the token of its session."""
+        token = _new_token(token_id(code))
+
+        def plan() -> CredentialChange:
+            found = self._stored(code)
+            if found is None or found.session.has_begun:
+                raise Unauthorized(f"this link has been used or has expired: {_AGAIN}")
+            begun: Credential = copy_of(found)
+            begun.token_hash = token_hash(token)
+            begun.expires_seconds = found.session.ends_seconds
+            begun.session.has_begun = True
+            return [begun], ()
+
+        # A stranger's wrong code must not wait in line with the writes of credentials.
+        await self._find(code)
+        plan()
+        await self._records.change_credentials(plan)
+        return token
+
+    async def is_open(self, token: str) -> bool:
+        """Whether a token is that of a session which has begun and not ended."""
+        found = await self._find(token)
+        return found is not None and found.session.has_begun
+
+    async def end(self, id_: str, user: str) -> None:
+        """Ends one of a user's sessions, if it has one with this id."""
+
+        def plan() -> CredentialChange:
+            found = self._records.by_id.get(id_)
+            if found is None or not found.HasField("session") or found.name != user:
+                return (), ()
+            return (), [found]
+
+        await self._records.change_credentials(plan)
+
+    async def end_own(self, token: str) -> None:
+        """Ends the session of a token, if it has one."""
+        if (found := await self._find(token)) is not None:
+            await self.end(found.id, found.name)

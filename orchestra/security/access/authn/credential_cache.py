@@ -1,0 +1,313 @@
+"""The Trust record and the credentials in the store: every master follows and changes them."""
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from itertools import islice
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.clock import Clock
+from orchestra.base.errors import BadRequest, Conflict, OrchestraError, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.copying import copy_of
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access.keyring import store_layout
+from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring.master_keys import MasterKeys
+from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
+from orchestra.store.objects.guarded_store import GuardedStore
+
+log = get_logger("access")
+
+_END: Final = prefix_end(store_layout.PREFIX)
+_RETRY_MS: Final = (50, 2000)
+# Each conflict means that another master has written.
+_TRIES: Final = 64
+
+# The credentials to write, and those to remove.
+CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
+# A transaction has at most 128 operations, and one of them marks the change.
+_CHANGED_MAX: Final = 127
+
+
+@dataclass(slots=True, eq=False)
+class _Wanted:
+    """A caller's plan, and what it has made of the cache. `is_settled` says that this outcome is final."""
+
+    plan: Callable[[], CredentialChange]
+    outcome: CredentialChange | OrchestraError = ((), ())
+    is_settled: bool = False
+
+
+class Records:
+    """A cache that reads this master's own copy of the store, so that it works without a majority.
+
+    members: the names of the masters; none on an external etcd cluster.
+    """
+
+    def __init__(
+        self, store: Store, keys: MasterKeys, clock: Clock, members: Callable[[], Collection[str]]
+    ) -> None:
+        self.keys = keys
+        self.members = members
+        self.by_id: dict[str, pb.Credential] = {}
+        self.by_key: dict[bytes, pb.Credential] = {}
+        # The ids of each node's credentials. A node has one, unless two machines compete for its name.
+        self.by_node: dict[str, tuple[str, ...]] = {}
+        # Called when a credential is gone.
+        self.on_removal: Callable[[], None] = lambda: None
+        # Called instead when a browser's session ends. Any user can cause that, so it must not make the
+        # master check every agent again.
+        self.on_session_end: Callable[[], None] = lambda: None
+        self._store = GuardedStore(store)
+        self._clock = clock
+        self._revision = 0
+        self._advanced = asyncio.Event()
+        self._writing = asyncio.Lock()
+        self._wanted: dict[_Wanted, None] = {}
+        self._is_registered = False
+
+    def now_seconds(self) -> int:
+        """Unix time."""
+        return self._clock.wall_ns() // NS_PER_SECOND
+
+    async def load(self) -> None:
+        """Fills the cache. Raises: StoreUnavailable."""
+        found = await self._store.unguarded.range(Range(store_layout.PREFIX, _END, serializable=True))
+        self.by_id.clear()
+        self.by_key.clear()
+        self.by_node.clear()
+        self._take(found.kvs, found.revision)
+        self.on_removal()
+
+    async def follow(self) -> None:
+        """Keeps the cache current after `load`. Endless."""
+        backoff = Backoff(*_RETRY_MS)
+        is_loaded = True
+        while True:
+            try:
+                if not is_loaded:
+                    await self.load()
+                with self._store.unguarded.watch(
+                    store_layout.PREFIX, _END, start_revision=self._revision + 1
+                ) as watch:
+                    async for batch in watch:
+                        backoff.reset()
+                        self._take([event.kv for event in batch.events], batch.revision)
+            except (Compacted, StoreUnavailable) as error:
+                log.debug("cannot follow the credentials", why=error)
+            is_loaded = False
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    def _take(self, kvs: Sequence[KeyValue], revision: int) -> None:
+        for kv in kvs:
+            try:
+                if kv.key == store_layout.TRUST:
+                    self.keys.adopt(pb.Trust.FromString(kv.value))
+                elif kv.key.startswith(store_layout.CREDENTIALS):
+                    self._take_credential(kv)
+            except (DecodeError, BadRequest) as error:
+                log.warning("ignored a key that no master has written", key=kv.key, why=error)
+        self._revision = revision
+        self._advanced.set()
+        self._advanced = asyncio.Event()
+
+    def _take_credential(self, kv: KeyValue) -> None:
+        id_ = kv.key.removeprefix(store_layout.CREDENTIALS).decode(errors="replace")
+        was_session = id_ in self.by_id and self.by_id[id_].HasField("session")
+        self._set(id_, None)
+        if kv.value:
+            self._set(id_, pb.Credential.FromString(kv.value))
+        elif was_session:
+            self.on_session_end()
+        else:
+            self.on_removal()
+
+    def _set(self, id_: str, new: pb.Credential | None) -> None:
+        if (old := self.by_id.pop(id_, None)) is not None:
+            self.by_key.pop(old.public_key, None)
+            if others := tuple(each for each in self.by_node.pop(old.name, ()) if each != id_):
+                self.by_node[old.name] = others
+        if new is None:
+            return
+        self.by_id[id_] = new
+        if new.public_key:
+            self.by_key[new.public_key] = new
+        if new.type == pb.Credential.NODE:
+            self.by_node[new.name] = (*self.by_node.get(new.name, ()), id_)
+
+    async def catch_up(self) -> int:
+        """Waits for every change so far; returns the revision of the last. Raises: ApiError."""
+        last = await self._store.get(store_layout.CHANGES)
+        revision = 0 if last is None else last.mod_revision
+        await self._reach(revision)
+        return revision
+
+    async def ready(self) -> None:
+        """Waits until this master can issue credentials, by the newest record. Raises: ApiError."""
+        await self.catch_up()
+        await self.keys.ready()
+
+    async def _reach(self, revision: int) -> None:
+        while self._revision < revision:
+            await self._advanced.wait()
+
+    async def change_credentials(self, plan: Callable[[], CredentialChange]) -> CredentialChange:
+        """Writes what `plan` makes of the cache, atomically, and returns it. Raises: ApiError.
+
+        Calls that wait for each other share a transaction, so that thousands of machines can join at once.
+        """
+        wanted = _Wanted(plan)
+        self._wanted[wanted] = None
+        try:
+            async with self._writing:
+                for _ in range(_TRIES):
+                    if wanted.is_settled:
+                        break
+                    await self._write_wanted()
+        finally:
+            self._wanted.pop(wanted, None)
+        if not wanted.is_settled:
+            raise Conflict("other masters keep changing the credentials: try again")
+        if isinstance(wanted.outcome, OrchestraError):
+            raise wanted.outcome
+        return wanted.outcome
+
+    async def _write_wanted(self) -> None:
+        """Tries once to write the oldest plans that wait."""
+        unchanged = Compare(store_layout.CHANGES, Target.MOD, Result.EQUAL, await self.catch_up())
+        planned, changed = self._plan_together()
+        ops: list[Op] = [
+            Put(_key(id_), new.SerializeToString()) if new is not None else DeleteRange(_key(id_))
+            for id_, new in changed.items()
+        ]
+        try:
+            if ops and not await self._commit(unchanged, ops):
+                return
+        except BaseException:
+            # The transaction may have been applied, so no plan of it may run again.
+            for each in planned:
+                each.outcome = Unavailable("the master cannot tell whether the credentials were stored")
+            self._settle(planned)
+            raise
+        self._settle(planned)
+
+    def _settle(self, planned: Sequence[_Wanted]) -> None:
+        for each in planned:
+            each.is_settled = True
+            self._wanted.pop(each, None)
+
+    def _plan_together(self) -> tuple[list[_Wanted], dict[str, pb.Credential | None]]:
+        """Runs each plan on the cache as those before it would leave it, and then restores the cache."""
+        planned: list[_Wanted] = []
+        changed: dict[str, pb.Credential | None] = {}
+        before: dict[str, pb.Credential | None] = {}
+        try:
+            for wanted in islice(self._wanted, _CHANGED_MAX):
+                written: Sequence[pb.Credential] = ()
+                removed: Sequence[pb.Credential] = ()
+                try:
+                    wanted.outcome = written, removed = wanted.plan()
+                except OrchestraError as error:
+                    wanted.outcome = error
+                if planned and len(changed) + len(written) + len(removed) > _CHANGED_MAX:
+                    break
+                planned.append(wanted)
+                for id_, new in [
+                    *((each.id, each) for each in written),
+                    *((each.id, None) for each in removed),
+                ]:
+                    before.setdefault(id_, self.by_id.get(id_))
+                    changed[id_] = new
+                    self._set(id_, new)
+        finally:
+            for id_ in before:
+                self._set(id_, None)
+            for id_, old in before.items():
+                self._set(id_, old)
+        return planned, changed
+
+    async def change_trust(self, change: Callable[[pb.Trust, pb.Keyring], None]) -> None:
+        """Has `change` edit copies of the newest record and this master's keyring. Raises: ApiError."""
+        keys = self.keys
+        for _ in range(_TRIES):
+            kv = await self._store.get(store_layout.TRUST)
+            stored = pb.Trust.FromString(kv.value if kv else b"")
+            keys.adopt(stored)
+            # The master's own copy is the first record, and brings back one that was deleted.
+            trust = copy_of(keys.trust)
+            if keys.path is None and not trust.keyring_version:
+                trust.clear_keyring.SetInParent()
+            change(trust, copy_of(keys.keyring))
+            if trust == stored:
+                return
+            trust.version += 1
+            unchanged = Compare(store_layout.TRUST, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
+            if await self._commit(unchanged, [Put(store_layout.TRUST, trust.SerializeToString())]):
+                return
+        raise Conflict("other masters keep changing the cluster's keys: try again")
+
+    async def touch(self) -> None:
+        """Makes a revision that changes nothing. Raises: ApiError."""
+        await self._reach((await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision)
+
+    async def _commit(self, unchanged: Compare, ops: Sequence[Op]) -> bool:
+        commit = await self._store.commit([unchanged], [*ops, Put(store_layout.CHANGES, b"")])
+        if commit.succeeded:
+            await self._reach(commit.revision)
+        return commit.succeeded
+
+    async def maintain(self) -> None:
+        """Does this master's part after each change of the Trust record. Endless."""
+        keys = self.keys
+        backoff = Backoff(*_RETRY_MS)
+        logged = ""
+        await keys.until(lambda: keys.trust.stage != pb.OPEN)
+        while True:
+            version = keys.trust.version
+            try:
+                await self._do_own_part()
+            except OrchestraError as error:
+                if str(error) != logged:
+                    log.info("cannot confirm the cluster's keys yet", why=(logged := str(error)))
+                await asyncio.sleep(backoff.next_ms() / 1000)
+            else:
+                backoff.reset()
+                await keys.newer_than(version)
+
+    async def _do_own_part(self) -> None:
+        keys = self.keys
+        stage = keys.trust.stage
+        keyring_version = keys.keyring.version
+        encrypted = len(keys.trust.encrypted)
+        # A master confirms only what is on its disk, and what all its processes use.
+        await keys.save()
+        if keys.share is not None:
+            await keys.share(keys.trust.version)
+
+        def change(trust: pb.Trust, keyring: pb.Keyring) -> None:
+            members = self.members()
+            if members and keys.name not in members:
+                return
+            # Once: two masters on etcd with one name would replace each other without end.
+            if not self._is_registered or keys.name not in trust.masters:
+                trusts.register(trust, keys.name, keys.public_key)
+            own = trust.masters[keys.name]
+            if own.public_key == keys.public_key:
+                own.stage = min(stage, keys.stage_max)
+                own.keyring_version = keyring_version
+                own.encrypted = encrypted
+            trusts.maintain(trust, keyring, members, self.now_seconds())
+
+        await self.change_trust(change)
+        self._is_registered = True
+
+
+def _key(id_: str) -> bytes:
+    return store_layout.CREDENTIALS + id_.encode()

@@ -1,0 +1,141 @@
+"""Authorization: answers from cached roles, bindings and pods whether a user may do something."""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from orchestra.base.errors import Forbidden
+from orchestra.objects.kinds import (
+    CLUSTER_ROLE,
+    CLUSTER_ROLE_BINDING,
+    ROLE,
+    ROLE_BINDING,
+    Kind,
+    UntypedObject,
+)
+from orchestra.pb import rbac
+from orchestra.security.auth.model import Attributes, User
+from orchestra.security.auth.node_authorizer import allows_machine
+from orchestra.security.auth.rules import allows, subject_keys, subjects_of
+from orchestra.store.informer import Informer, Informers
+from orchestra.store.mvcc.model import Range
+from orchestra.store.objects import ObjectStore
+
+_BY_SUBJECT: Final = "subject"
+_RULES_MAX: Final = 2000
+_ROLES_BYTES_MAX: Final = 512 << 10
+
+
+class Policy:
+    """A cache starts when a decision first needs it, so a cluster that only its owner uses has none.
+
+    A cache that is empty or behind can only deny: call `catch_up` and ask again before refusing a caller.
+    """
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+        self.kinds = objects.kinds
+        self.informers = Informers(objects)
+        self._caches: dict[Kind, Informer] = {}
+        self.run = self.informers.run
+        # Called when a right may be gone.
+        self.on_loss: Callable[[], None] = lambda: None
+
+    def cache(self, kind: Kind) -> Informer:
+        """The objects of a kind."""
+        cache = self._caches.get(kind)
+        if cache is None:
+            cache = self._caches[kind] = self.informers.of(kind)
+            if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
+                cache.add_index(_BY_SUBJECT, subjects_of)
+
+            def changed(old: UntypedObject | None, new: UntypedObject | None) -> None:
+                if new is None or (old is not None and kind.group == ROLE.group):
+                    self.on_loss()
+
+            cache.subscribe(changed)
+        return cache
+
+    def cache_roles(self) -> None:
+        """Starts all four caches at once, so that one `catch_up` is enough."""
+        for kind in (CLUSTER_ROLE_BINDING, ROLE_BINDING, CLUSTER_ROLE, ROLE):
+            self.cache(kind)
+
+    async def catch_up(self) -> None:
+        """Waits until the caches have every write so far. Raises: StoreUnavailable, DeadlineExceeded."""
+        revision = (await self._objects.store.range(Range(b"/", count_only=True))).revision
+        for cache in tuple(self._caches.values()):
+            await cache.wait_revision(revision)
+
+    def allows(self, user: User, asked: Attributes) -> bool:
+        """The decision."""
+        return (
+            user.is_superuser
+            or allows_machine(user, asked, self._is_bound)
+            or allows(self.rules_of(user, "" if asked.path else asked.namespace), asked)
+        )
+
+    def reason(self, user: User, asked: Attributes) -> str:
+        """Names the first binding that allows a request, in Kubernetes' words; "" if it takes none."""
+        if user.is_superuser or user.node:
+            return ""
+        for binding in self._bindings(user, "" if asked.path else asked.namespace):
+            role = self.role_of(binding)
+            if role is not None and allows(role.rules, asked):
+                own = binding.metadata
+                reference = binding.roleRef
+                keys = subject_keys(user, own.namespace)
+                subject = next(
+                    s for s, key in zip(binding.subjects, subjects_of(binding), strict=True) if key in keys
+                )
+                named = (
+                    f'RoleBinding "{own.name}/{own.namespace}"'
+                    if own.namespace
+                    else f'ClusterRoleBinding "{own.name}"'
+                )
+                whom = subject.name
+                if subject.kind == "ServiceAccount":
+                    whom += f"/{subject.namespace or own.namespace}"
+                granted = f'{reference.kind} "{reference.name}" to {subject.kind} "{whom}"'
+                return f"RBAC: allowed by {named} of {granted}"
+        return ""
+
+    def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
+        """The rules of the user's roles in a namespace; with "", in the whole cluster.
+
+        Raises: Forbidden beyond the bounds, since a namespace's admin could make each decision take seconds.
+        """
+        seen = set()
+        steps = 0
+        size = 0
+        for binding in self._bindings(user, namespace):
+            role = self.role_of(binding)
+            rules = ()
+            if role is not None and id(role) not in seen:
+                seen.add(id(role))
+                rules = role.rules
+                size = size + role.ByteSize()
+            steps += 1 + len(rules)
+            if steps > _RULES_MAX or size > _ROLES_BYTES_MAX:
+                raise Forbidden(
+                    f'the roles of User "{user.name}" here have more than {_RULES_MAX} rules and bindings, '
+                    "or 512 KiB: remove some"
+                )
+            yield from rules
+
+    def _bindings(self, user: User, namespace: str) -> Iterator[UntypedObject]:
+        self.cache_roles()
+        for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
+            for key in subject_keys(user, scope):
+                found = self.cache(kind).by_index(_BY_SUBJECT, key)
+                yield from (binding for binding in found if binding.metadata.namespace == scope)
+
+    def role_of(self, binding: UntypedObject) -> UntypedObject | None:
+        """The role that a binding grants, if it exists."""
+        kind = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
+        return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
+
+    def _is_bound(self, node: str, asked: Attributes) -> bool:
+        """Whether an object is bound to a node, or is used by a pod that the node has not made up itself."""
+        from orchestra.security.access.authz.node_restriction import is_bound
+
+        return is_bound(self.cache, node, asked)

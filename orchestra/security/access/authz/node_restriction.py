@@ -1,0 +1,217 @@
+"""Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
+
+`write_review.py` calls `refusal` for each write of a node, on every API, and `policy.py` calls `is_bound` for
+the node authorizer. The agent's session has its own checks in `control/agents`, and tokens have theirs in
+`api/requests/tokens.py`. An agent writes only through its session, so this module is loaded on demand.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from orchestra.objects import kinds
+from orchestra.objects.certificate_requests import applicant_of
+from orchestra.objects.codec.zero_values import same
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.names import is_restricted_node_label
+from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.service_accounts import account_of, projected_tokens
+from orchestra.objects.pods.static_pods import MIRROR, mirrored
+from orchestra.objects.volumes import claim_names
+from orchestra.pb import core
+from orchestra.security.auth.model import NODE_PREFIX, Attributes
+from orchestra.security.auth.node_authorizer import NODE_LEASE_NAMESPACE
+from orchestra.store.informer import BY_NODE, Informer
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
+
+_KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
+# The fields of a claim's status that a node writes when it has resized the volume.
+_RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
+# The masters keep their own records of a node in these annotations.
+_MASTERS_PREFIX: Final = "orchestra.dev/"
+
+
+def is_bound(cache: Callable[[Kind], Informer], node: str, asked: Attributes) -> bool:
+    """Whether the named object is bound to a node, or one of the node's pods uses it."""
+    kind = kinds.BY_PLURAL[asked.resource]
+    namespace = asked.namespace
+    name = asked.name
+    if kind in (kinds.POD, kinds.RESOURCE_SLICE, kinds.VOLUME_ATTACHMENT):
+        found = cache(kind).get(namespace, name)
+        return found is not None and found.spec.nodeName == node
+    if kind is kinds.PERSISTENT_VOLUME:
+        volume = cache(kind).get("", name)
+        if volume is None:
+            return False
+        kind = kinds.PERSISTENT_VOLUME_CLAIM
+        namespace = volume.spec.claimRef.namespace
+        name = volume.spec.claimRef.name
+    # A node writes its mirror pods itself, so their references give it nothing.
+    pods = cache(kinds.POD).by_index(BY_NODE, node)
+    return any(
+        pod.metadata.namespace == namespace and not mirrored(pod) and _uses(pod, kind, name) for pod in pods
+    )
+
+
+def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
+    if kind is kinds.SERVICE_ACCOUNT:
+        return account_of(pod) == name
+    if kind is kinds.PERSISTENT_VOLUME_CLAIM:
+        return name in claim_names(pod)
+    if kind is kinds.RESOURCE_CLAIM:
+        named = (each.resourceClaimName for each in pod.spec.resourceClaims)
+        generated = (each.resourceClaimName for each in pod.status.resourceClaimStatuses)
+        return name in (*named, *generated)
+    return (kind.singular, name) in config_references(pod)
+
+
+def refusal(node: str, request: Request) -> str:
+    """Returns why a node may not make a write, or "" if it may. `request.obj` is as the node has sent it."""
+    kind = request.kind
+    if kind is kinds.NODE:
+        return _node_refusal(node, request)
+    if kind is kinds.POD:
+        return _pod_refusal(node, request)
+    if kind is kinds.PERSISTENT_VOLUME_CLAIM:
+        return _claim_refusal(node, request)
+    if kind is kinds.LEASE and request.namespace != NODE_LEASE_NAMESPACE:
+        return f'can only access leases in the "{NODE_LEASE_NAMESPACE}" system namespace'
+    if kind in (kinds.LEASE, kinds.CSI_NODE) and _name_of(request) != node:
+        what = "node lease" if kind is kinds.LEASE else kind.kind
+        return f"can only access {what} with the same name as the requesting node"
+    if kind is kinds.RESOURCE_SLICE and request.operation is not UPDATE and request.obj.spec.nodeName != node:
+        verb = request.operation.lower()
+        return f"can only {verb} ResourceSlice with the same NodeName as the requesting node"
+    if kind is kinds.CERTIFICATE_SIGNING_REQUEST and request.operation is CREATE:
+        return _signing_request_refusal(node, request.obj)
+    return ""
+
+
+def _name_of(request: Request) -> str:
+    """The name in the request. Unlike `Request.name`, it never is the beginning of a generated one."""
+    name: str = (request.old or request.obj).metadata.name
+    return name
+
+
+def _stores_metadata(request: Request) -> bool:
+    """A write of the status through gRPC ignores all else, so its callers may send the status alone."""
+    return not request.subresource or request.how.strict
+
+
+def _changed_keys(new: Mapping[str, str], old: Mapping[str, str]) -> list[str]:
+    return sorted(key for key in {*new, *old} if new.get(key) != old.get(key))
+
+
+def _node_refusal(node: str, request: Request) -> str:
+    if _name_of(request) != node:
+        return f'node "{node}" is not allowed to modify node "{_name_of(request)}"'
+    if request.operation is DELETE or not _stores_metadata(request):
+        return ""
+    new = request.obj
+    old = request.old or core.Node()
+    if new.spec.HasField("configSource") and new.spec.configSource != old.spec.configSource:
+        return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
+    if request.operation is UPDATE:
+        if not same(core.NodeSpec(taints=new.spec.taints), core.NodeSpec(taints=old.spec.taints)):
+            return f'node "{node}" is not allowed to modify taints'
+        if list(new.metadata.ownerReferences) != list(old.metadata.ownerReferences):
+            return f'node "{node}" is not allowed to modify ownerReferences'
+    changed = _changed_keys(new.metadata.labels, old.metadata.labels)
+    if labels := ", ".join(filter(is_restricted_node_label, changed)):
+        if request.operation is CREATE:
+            return f'node "{node}" is not allowed to set the following labels: {labels}'
+        return f"is not allowed to modify labels: {labels}"
+    if request.subresource:
+        return ""
+    # Kubernetes has neither rule. Here every node routes by these ranges, and the annotations steer masters.
+    if new.spec.podCIDRs and new.spec.podCIDRs != old.spec.podCIDRs:
+        return f'node "{node}" is not allowed to choose its podCIDRs'
+    changed = _changed_keys(new.metadata.annotations, old.metadata.annotations)
+    if annotations := ", ".join(key for key in changed if key.startswith(_MASTERS_PREFIX)):
+        return f'node "{node}" is not allowed to modify annotations: {annotations}'
+    return ""
+
+
+def _pod_refusal(node: str, request: Request) -> str:
+    new = request.obj
+    old = request.old
+    subresource = request.subresource
+    if subresource not in ("", "status", "eviction"):
+        return f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
+    if request.operation is CREATE:
+        return _mirror_refusal(node, new)
+    if request.operation is UPDATE and not subresource:
+        return f'unexpected operation "UPDATE", node "{node}" can only create and delete mirror pods'
+    if old.spec.nodeName != node:
+        action = {"": "delete", "status": "update pod status for", "eviction": "evict"}[subresource]
+        return f'node "{node}" can only {action} pods with spec.nodeName set to itself'
+    if subresource != "status":
+        return ""
+    if _stores_metadata(request) and new.metadata.labels != old.metadata.labels:
+        return f'node "{node}" cannot update labels through pod status'
+    if list(new.status.resourceClaimStatuses) != list(old.status.resourceClaimStatuses):
+        return f'node "{node}" cannot update resource claim statuses'
+    if new.status.extendedResourceClaimStatus != old.status.extendedResourceClaimStatus:
+        return f'node "{node}" cannot update extended resource claim status'
+    return ""
+
+
+def _mirror_refusal(node: str, pod: core.Pod) -> str:
+    owners = pod.metadata.ownerReferences
+    if not mirrored(pod):
+        return f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
+    if pod.spec.nodeName != node:
+        return f'node "{node}" can only create pods with spec.nodeName set to itself'
+    if [(each.apiVersion, each.kind, each.name, each.controller) for each in owners] != [
+        ("v1", kinds.NODE.kind, node, True)
+    ]:
+        return f'node "{node}" can only create pods with a single controller owner reference set to itself'
+    if owners[0].blockOwnerDeletion:
+        return f'node "{node}" must not set blockOwnerDeletion on an owner reference'
+    if resource := _referenced_resource(pod):
+        return f'node "{node}" can not create pods that reference {resource}'
+    return ""
+
+
+def _referenced_resource(pod: core.Pod) -> str:
+    """The resource of an API object that a pod refers to, or "" if there is none."""
+    spec = pod.spec
+    sources = [volume.volumeSource for volume in spec.volumes]
+    configs = {kind for kind, _ in config_references(pod)}
+    is_referenced = {
+        "serviceaccounts": spec.serviceAccountName or list(projected_tokens(pod)),
+        "secrets": "secret" in configs or spec.imagePullSecrets,
+        "configmaps": "configmap" in configs,
+        "resourceclaims": spec.resourceClaims,
+        "persistentvolumeclaims": claim_names(pod),
+        "csidrivers": any(source.HasField("csi") for source in sources),
+    }
+    return next((resource for resource, found in is_referenced.items() if found), "")
+
+
+def _claim_refusal(node: str, request: Request) -> str:
+    if request.subresource != "status":
+        return "may only update PVC status"
+    new = copy_of(request.obj)
+    old = copy_of(request.old)
+    for claim in (new, old):
+        claim.metadata.ClearField("resourceVersion")
+        claim.metadata.ClearField("managedFields")
+        for field in _RESIZE_FIELDS:
+            claim.status.ClearField(field)
+    is_same = same(new.status, old.status)
+    if is_same and _stores_metadata(request):
+        is_same = same(new.metadata, old.metadata) and same(new.spec, old.spec)
+    if is_same:
+        return ""
+    return f'node "{node}" is not allowed to update fields other than status.capacity and status.conditions'
+
+
+def _signing_request_refusal(node: str, request: UntypedObject) -> str:
+    if request.spec.signerName not in _KUBELET_SIGNERS:
+        return ""
+    try:
+        names = applicant_of(request.spec.request).names
+    except ValueError as problem:
+        return f"unable to parse csr: it {problem}"
+    return "" if names == (NODE_PREFIX + node,) else f"can only create a node CSR with CN={NODE_PREFIX}{node}"

@@ -1,0 +1,85 @@
+"""The key file beside a backup, without which the backup shows no Secret. All functions block."""
+
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access.encryption import encrypted_resources
+from orchestra.security.access.keyring import store_layout
+from orchestra.security.access.keyring.key_file import NAME, load_keys, save_keys
+from orchestra.security.access.keyring.trust import exported
+from orchestra.security.pki.keys import new_key
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Range
+
+_ANOTHER = "name another --key-file"
+
+
+def save_keyring(path: Path, keyring: pb.Keyring, *, is_shared: bool, remedy: str = _ANOTHER) -> None:
+    """Writes a key file without any master's own key. is_shared: other backups may need its keys.
+
+    Raises: OrchestraError.
+    """
+    before = load_keys(path, remedy) or pb.MasterKeys()
+    if before.private_key:
+        raise OrchestraError(f"{path}: is a master's own key file, and is not overwritten: {remedy}")
+    old = before.keyring
+    if is_shared and {*old.secret_keys, *old.authority_keys} - {
+        *keyring.secret_keys,
+        *keyring.authority_keys,
+    }:
+        raise OrchestraError(f"{path}: has keys that this master lacks, and earlier backups need: {remedy}")
+    save_keys(path, pb.MasterKeys(keyring=keyring))
+
+
+def keyring_in(data_dir: Path) -> pb.Keyring:
+    """Of a master that does not run; empty if it has none there. Raises: OrchestraError."""
+    stored = load_keys(data_dir / NAME) or pb.MasterKeys()
+    return exported(stored.trust, stored.keyring)
+
+
+def needing_keys(trust: pb.Trust) -> tuple[bytes, ...]:
+    """The prefixes of all in a backup that is useless without the keyring."""
+    return (*encrypted_resources.prefixes(trust), store_layout.TRUST, store_layout.CREDENTIALS)
+
+
+def new_keys() -> pb.MasterKeys:
+    """For a master that is restored without its keys: it makes a new authority when it starts."""
+    return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
+
+
+def trust_in(store: Machine) -> pb.Trust | None:
+    """None for an open cluster's store."""
+    return next((pb.Trust.FromString(kv.value) for kv in store.range(Range(store_layout.TRUST)).kvs), None)
+
+
+def restored_keys(store: Machine, path: Path | None) -> pb.MasterKeys | None:
+    """The keys of a master that is restored from a backup; None for an open cluster's.
+
+    Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
+    """
+    if (trust := trust_in(store)) is None:
+        return None
+    stored = load_keys(path, _ANOTHER) if path else None
+    keyring = pb.Keyring() if stored is None else exported(stored.trust, stored.keyring)
+    if trust.keyring_version and (
+        keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
+    ):
+        wrong = "does not exist" if stored is None else "has older keys, or another cluster's"
+        why = f"{path} {wrong}" if path else "it has no keys"
+        raise OrchestraError(
+            f"the backup's Secrets are encrypted, and {why}: set --key-file to the file that "
+            f"`orchestra snapshot save` or `snapshot keys` wrote, or to a master's {NAME}. If all are lost, "
+            f"--no-keys restores everything but {', '.join(('Secrets', *trust.encrypted))} and credentials"
+        )
+    if keyring.version > trust.keyring_version > 0:
+        # Nodes may trust only a later authority, and one that was retired stays so.
+        trust = pb.Trust(
+            version=trust.version + 1,
+            stage=trust.stage,
+            encrypted=trust.encrypted,
+            authorities=keyring.authorities,
+            keyring_version=keyring.version,
+        )
+    del keyring.authorities[:]
+    return pb.MasterKeys(private_key=new_key(), trust=trust, keyring=keyring)

@@ -1,0 +1,224 @@
+"""FlowControl: runs each request as its FlowSchema and its priority level say. `auth/flows` decides."""
+
+import asyncio
+import math
+import time
+import types
+from collections.abc import Callable, Coroutine, Generator, Mapping
+from typing import Any, Final, TypeVar
+
+from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
+from orchestra.aio.prometheus import Metrics
+from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
+from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
+from orchestra.security.auth.flows.flow_schemas import Classes, FlowClass
+from orchestra.security.auth.flows.model import Flow, Ticket
+from orchestra.security.auth.flows.pacing import Pacing
+from orchestra.security.auth.flows.seats import IDLE_SECONDS, WAIT_SECONDS_MAX, Seats, refusal
+from orchestra.security.auth.model import Attributes, User
+from orchestra.store.informer import Informer
+
+T = TypeVar("T")
+
+# The loop's timers count milliseconds. A step that is due sooner is resumed at once.
+_TIMER_SECONDS: Final = 0.001
+
+
+class _Request(Ticket, FlowAccount):
+    __slots__ = ("_control",)
+
+    def __init__(self, flow: Flow, control: "FlowControl") -> None:
+        Ticket.__init__(self, flow)
+        self._control = control
+
+    @property
+    def caller(self) -> object:
+        return id(self.flow)
+
+    def release_seat(self) -> None:
+        self._control.unseat(self)
+
+    def charge(self, began: float) -> None:
+        pacing = self._control.pacing
+        pacing.charge(self.flow, pacing.main, began, time.monotonic())
+
+
+class FlowControl:
+    """The priority levels of one master. It follows Kubernetes' defaults until the store has objects."""
+
+    def __init__(self) -> None:
+        self.pacing = Pacing()
+        self._seats = Seats()
+        self._caches: tuple[Informer, ...] = ()
+        # None after a change, until a request needs them.
+        self._classes: Classes | None = None
+        self._step_timer: asyncio.TimerHandle | None = None
+        self._idle_timer: asyncio.TimerHandle | None = None
+
+    def attach(self, cache_of: Callable[[Any], Informer]) -> None:
+        """Follows the stored objects from now on."""
+        self._caches = cache_of(FLOW_SCHEMA), cache_of(PRIORITY_LEVEL_CONFIGURATION)
+        for cache in self._caches:
+            cache.subscribe(self._changed)
+
+    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+        self._classes = None
+
+    def _configure(self) -> Classes:
+        schemas = SCHEMAS
+        levels = LEVELS
+        if self._caches and all(self._caches):
+            schemas = _with_mandatory(self._caches[0], SCHEMAS)
+            levels = _with_mandatory(self._caches[1], LEVELS)
+        self._seats.configure(levels.values())
+        self._classes = Classes(schemas.values(), levels)
+        return self._classes
+
+    def classify(self, user: User, asked: Attributes) -> FlowClass:
+        """Returns the class of a request. Pass it to `run` without an await in between."""
+        return (self._classes or self._configure()).of(user, asked)
+
+    async def run(
+        self, found: FlowClass, user: User, asked: Attributes, serve: Callable[[], Coroutine[Any, Any, T]]
+    ) -> T:
+        """Serves a request in its turn. A watch gives up its seat as it begins. Raises: TooManyRequests."""
+        now = time.monotonic()
+        if found.level == EXEMPT:
+            self.pacing.note_exempt(now)
+            return await serve()
+        flow = self._seats.flow(found.level, found.flow_of(user, asked), now)
+        request = _Request(flow, self)
+        token = CURRENT_FLOW_ACCOUNT.set(request)
+        flow.tickets += 1
+        try:
+            if not self._seats.arrive(request, now):
+                await self._wait_for_seat(request)
+            if asked.verb == "watch":
+                self.unseat(request)
+            result: T = await self._paced(request, serve())
+            return result
+        finally:
+            flow.tickets -= 1
+            self.unseat(request)
+            CURRENT_FLOW_ACCOUNT.reset(token)
+
+    def unseat(self, request: Ticket) -> None:
+        """Gives a request's seat to the next one."""
+        self._seats.leave(request)
+        if self._seats.backlog:
+            self._dispatch()
+
+    async def _wait_for_seat(self, request: Ticket) -> None:
+        request.waker = asyncio.get_running_loop().create_future()
+        self._watch_idle()
+        try:
+            async with asyncio.timeout(WAIT_SECONDS_MAX):
+                await request.waker
+        except TimeoutError:
+            raise refusal(request.flow.level, "time-out") from None
+
+    def _dispatch(self) -> None:
+        for request in self._seats.dispatch(time.monotonic()):
+            _wake(request)
+
+    def _watch_idle(self) -> None:
+        if self._idle_timer is None and self._seats.backlog:
+            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_SECONDS / 4, self._unseat_idle)
+
+    def _unseat_idle(self) -> None:
+        self._idle_timer = None
+        self._seats.unseat_idle(time.monotonic())
+        self._dispatch()
+        self._watch_idle()
+
+    @types.coroutine
+    def _paced(self, request: Ticket, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+        """Awaits `work`, times each of its steps, and lets a step wait if it comes too early.
+
+        To the work, such a wait is a loop that is slow to wake it. A cancellation reaches it at once.
+        """
+        pacing = self.pacing
+        flow = request.flow
+        error: BaseException | None = None
+        while True:
+            began = time.monotonic()
+            lane = pacing.lane(flow, began)
+            if lane is None and error is None:
+                try:
+                    yield from self._wait_for_loop(request).__await__()
+                except BaseException as raised:  # noqa: BLE001 - the work gets it below
+                    error = raised
+                began = time.monotonic()
+            try:
+                awaited = work.send(None) if error is None else work.throw(error)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            finally:
+                error, request.waits_since = None, time.monotonic()
+                pacing.charge(flow, lane or pacing.main, began, request.waits_since)
+                if pacing.waiting:
+                    self._resume()
+            try:
+                yield awaited
+            except BaseException as raised:  # noqa: BLE001 - the work gets it above
+                error = raised
+            # A failed future refers to this frame through its error's traceback. That cycle would keep the
+            # request's data in memory until a full collection, which is a long pause.
+            del awaited
+
+    async def _wait_for_loop(self, request: Ticket) -> None:
+        request.waker = asyncio.get_running_loop().create_future()
+        request.waits_since = math.inf
+        self.pacing.wait(request)
+        self._resume()
+        try:
+            await request.waker
+        finally:
+            self.pacing.stop_waiting(request)
+
+    def _resume(self) -> None:
+        """Resumes the next waiting step, now or when it is due."""
+        if self._step_timer is not None or (due := self.pacing.due) is None:
+            return
+        now = time.monotonic()
+        if due - now < _TIMER_SECONDS:
+            _wake(self.pacing.resume(now))
+        else:
+            self._step_timer = asyncio.get_running_loop().call_later(due - now, self._step_is_due)
+
+    def _step_is_due(self) -> None:
+        self._step_timer = None
+        self._resume()
+
+    def add_metrics(self, metrics: Metrics) -> None:
+        """Adds the figures of each level, under kube-apiserver's names."""
+        if self._classes is None:
+            self._configure()
+        for name, level in self._seats.levels.items():
+            for metric, help_, value in (
+                ("nominal_limit_seats", "The seats that a level has by its shares.", level.limits.nominal),
+                ("current_executing_requests", "Requests that have a seat.", len(level.seated)),
+                ("current_inqueue_requests", "Requests that wait for a seat.", level.queued),
+            ):
+                metrics.gauge(f"apiserver_flowcontrol_{metric}", help_, value, priority_level=name)
+            metrics.counter(
+                "apiserver_flowcontrol_dispatched_requests_total", "Requests that have got a seat.",
+                level.dispatched, priority_level=name,
+            )  # fmt: skip
+            for reason, count in level.rejected.items():
+                metrics.counter(
+                    "apiserver_flowcontrol_rejected_requests_total", "Requests that a level has refused.",
+                    count, priority_level=name, reason=reason,
+                )  # fmt: skip
+
+
+def _wake(request: Ticket) -> None:
+    # A cancelled request has not had the time yet to leave its queue.
+    if not request.waker.done():
+        request.waker.set_result(None)
+
+
+def _with_mandatory(cache: Informer, defaults: Mapping[str, UntypedObject]) -> dict[str, UntypedObject]:
+    """Returns the stored objects by name. A mandatory one acts also while it is deleted."""
+    return {name: defaults[name] for name in MANDATORY} | {each.metadata.name: each for each in cache.list()}

@@ -1,0 +1,336 @@
+"""Takes each call of one port through the Gate."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, cast
+
+from orchestra.aio.rpc.contract import Aborted, Context, Method, Tls
+from orchestra.aio.rpc.metadata import WARNING
+from orchestra.aio.rpc.status import abort, code_of
+from orchestra.base.errors import ApiError, TooManyRequests, Unauthorized, UsageError
+from orchestra.base.log import get_logger
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access.calls import (
+    CALLER,
+    SOURCE,
+    Caller,
+    Denied,
+    Describe,
+    Refuse,
+    any_user,
+    no_credentials,
+)
+from orchestra.security.access.filters.gate import Gate, Known
+from orchestra.security.auth.flows.flow_schemas import FlowClass
+from orchestra.security.auth.model import AUTHENTICATED, EVERYTHING, UNAUTHENTICATED, Attributes, User, denial
+from orchestra.security.auth.node_authorizer import CONNECT_AGENT
+
+log = get_logger("access")
+
+# The services that every RpcServer adds, by the start of their paths.
+_BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
+# The different rights that one stream may ask for.
+_RIGHTS_MAX: Final = 16384
+_WARNING_CHARS_MAX: Final = 4096
+
+# Finds the class of a request, given its user and the first right that it needs.
+Classify = Callable[[User, Attributes], FlowClass]
+# For the annotations of one record in the audit log.
+_ANNOTATIONS_MAX: Final = 256
+_ANNOTATION_CHARS_MAX: Final = 32 << 10
+
+
+class PortGuard:
+    """A Guard. rules: by path, for every method but health and reflection."""
+
+    def __init__(self, gate: Gate, rules: Mapping[str, Describe], refuse: Refuse = abort) -> None:
+        self._gate = gate
+        self._rules = rules
+        self._refuse = refuse
+
+    @property
+    def tls(self) -> Tls | None:
+        """The master's current TLS settings, or None if it serves only plain text."""
+        return self._gate.keys.server_tls
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the cluster is open, so that every caller is let in."""
+        return self._gate.keys.trust.stage == pb.OPEN
+
+    def on_renewal(self, renew: Callable[[Tls], None]) -> None:
+        """Calls `renew` whenever the master's TLS settings change.
+
+        If the server cannot take them up, this master keeps the cluster from becoming secure.
+        """
+        keys = self._gate.keys
+        current = self.tls
+
+        def changed() -> None:
+            nonlocal current
+            if keys.server_tls is not current and (current := keys.server_tls) is not None:
+                try:
+                    renew(current)
+                except UsageError as error:
+                    log.warning("this master holds up `orchestra cluster secure`", why=error)
+                    keys.stage_max = pb.OPEN
+
+        keys.subscribe(changed)
+
+    def protect(self, method: Method) -> Method:
+        """Wraps a method so that its calls pass the Gate first. Raises: KeyError if it has no rule."""
+        gate = self._gate
+        path = method.path
+        inner = method.behave
+        describe = (
+            next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
+            or self._rules[path]
+        )
+        if describe is no_credentials:
+            return replace(method, behave=partial(_unchecked, method))
+        is_stream = method.streams_requests or method.streams_responses
+        classify = gate.flows.classify
+        behave = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
+        return replace(method, behave=behave)
+
+
+async def guarded(
+    gate: Gate,
+    refuse: Refuse,
+    path: str,
+    describe: Describe,
+    classify: Classify | None,
+    behave: Callable[[Any, Context], Awaitable[Any]],
+    is_stream: bool,
+    request: Any,
+    context: Context,
+) -> Any:
+    """Runs `behave` for a call that passes the Gate, and `refuse` for one that does not.
+
+    `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
+    Flow control leaves out a call without `classify`, and every stream but a watch.
+    """
+    visit = None
+    code = "CANCELLED"
+    try:
+        known = gate.known(context) or await gate.identify(context)
+        visit = _Visit(gate, known, context, path, is_stream)
+        CALLER.set(visit)
+        if known.is_free:
+            for asked in describe(request):
+                visit.note(asked)
+            gate.flows.pacing.note_exempt(time.monotonic())
+            if classify is not None:
+                classify(known.user, EVERYTHING)
+            response = await (visit.stream(behave, request) if is_stream else behave(request, context))
+        else:
+            response = await visit.admit(describe, classify, behave, request)
+        code = "OK"
+        return response
+    except Aborted as ended:
+        code = ended.args[0].name
+        raise
+    except ApiError as error:
+        code = code_of(error).name
+        if isinstance(error, Unauthorized):
+            gate.refused(path, context.peer(), error)
+        elif isinstance(error, TooManyRequests) and visit is not None and not visit.is_served:
+            await gate.slow_down(visit.actor)
+        await refuse(context, error)
+    finally:
+        if visit is not None and visit.audited is not None:
+            visit.record(visit.audited, code)
+
+
+async def _unchecked(method: Method, request: Any, context: Context) -> Any:
+    SOURCE.set(context.peer())
+    return await method.behave(request, context)
+
+
+class _Visit(Caller):
+    """One call. audited: the request to record when the call ends."""
+
+    __slots__ = (
+        "_context", "_ended_by", "_gate", "_known", "_more", "_path", "_rights", "_verb", "audited",
+        "is_served",
+    )  # fmt: skip
+
+    def __init__(self, gate: Gate, known: Known, context: Context, path: str, is_stream: bool) -> None:
+        self._gate = gate
+        self._known = known
+        self._context = context
+        self._path = path
+        # What a stream rests on.
+        self._rights: set[Attributes] | None = set() if is_stream else None
+        self._ended_by: ApiError | None = None
+        self._more: dict[str, Any] = {}
+        self._verb = ""
+        self.audited: Attributes | None = None
+        # Whether the call has passed its caller's limits and flow control.
+        self.is_served = known.is_free
+
+    @property
+    def user(self) -> User:
+        return self._known.user
+
+    @property
+    def actor(self) -> User:
+        return self._known.identity.user
+
+    @property
+    def credential(self) -> str:
+        return "" if self._known.rights else self._known.identity.credential
+
+    @property
+    def verb(self) -> str:
+        return self._verb
+
+    async def admit(
+        self,
+        describe: Describe,
+        classify: Classify | None,
+        behave: Callable[[Any, Context], Awaitable[Any]],
+        request: Any,
+    ) -> Any:
+        """Checks the caller's limits and its impersonation, and serves the request in its flow's turn.
+
+        Raises: ApiError.
+        """
+        self._gate.count(self._known)
+        await self._check_impersonation()
+        rights = describe(request)
+        asked = rights[0] if rights else Attributes("post", path=self._path)
+        serve = partial(self._serve, rights, behave, request)
+        if classify is None or (self._rights is not None and asked.verb != "watch"):
+            return await serve()
+        return await self._gate.flows.run(classify(self.user, asked), self.user, asked, serve)
+
+    async def _serve(
+        self, rights: Sequence[Attributes], behave: Callable[[Any, Context], Awaitable[Any]], request: Any
+    ) -> Any:
+        """Checks each right that the request needs, and runs its handler."""
+        self.is_served = True
+        self._verb = rights[0].verb if rights else ""
+        if not rights and AUTHENTICATED not in self.user.groups:
+            if UNAUTHENTICATED in self.user.groups:
+                raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
+            raise Denied("a join token lets a machine join, and nothing else")
+        for asked in rights:
+            await self.require(asked)
+        return await (
+            behave(request, self._context) if self._rights is None else self.stream(behave, request)
+        )
+
+    async def _check_impersonation(self) -> None:
+        for right in self._known.rights:
+            await self._check(self._known.identity.user, right)
+
+    async def _check(self, user: User, asked: Attributes) -> None:
+        if not await self._gate.allows(user, asked):
+            self.audited = None
+            with contextlib.suppress(TooManyRequests):
+                self._gate.denials.request(User(self._known.identity.user.name), time.monotonic())
+                self.record(asked, "PERMISSION_DENIED")
+            raise Denied(denial(user, asked), kind=asked.resource, name=asked.name)
+
+    async def may(self, asked: Attributes) -> bool:
+        return await self._gate.allows(self.user, asked)
+
+    async def require(self, asked: Attributes) -> None:
+        await self._check(self.user, asked)
+        if self._rights is not None and not self.user.is_superuser:
+            if len(self._rights) >= _RIGHTS_MAX:
+                raise TooManyRequests(
+                    f"this stream has made {_RIGHTS_MAX} different requests: open a new one"
+                )
+            self._rights.add(asked)
+        self.note(asked)
+
+    def note(self, asked: Attributes) -> None:
+        """Audits an allowed request: a stream's at once, since it may last for months."""
+        if not self._gate.audit.wants(asked):
+            return
+        if self._rights is not None:
+            self.record(asked, "")
+        elif self.audited is None:
+            self.audited = asked
+
+    def record(self, asked: Attributes, code: str) -> None:
+        known = self._known
+        self._gate.audit.record(
+            self._path, known.source, known.identity.user, known.user, asked, code, self._more
+        )
+
+    async def stream(self, behave: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
+        """Serves a stream for as long as its caller may have it. Raises: ApiError."""
+        gate = self._gate
+        task = cast("asyncio.Task[Any]", asyncio.current_task())
+        release = self.hold()
+        gate.track(task, self, self._known.epoch)
+        try:
+            return await behave(request, self._context)
+        except asyncio.CancelledError:
+            if self._ended_by is None:
+                raise
+            task.uncancel()
+            raise self._ended_by from None
+        finally:
+            del gate.streams[task]
+            release()
+
+    @property
+    def rests_on_objects(self) -> bool:
+        """Whether a change to a role or a pod, or the passing of time, can end this stream."""
+        is_session = (
+            self.user.node
+            and (not self._known.rights or self.actor.is_superuser)
+            and all(each.verb == CONNECT_AGENT.verb for each in self._rights or ())
+        )
+        return not (self._known.is_free or is_session)
+
+    async def may_go_on(self) -> bool:
+        """Authenticates and authorizes the stream's caller again, and returns whether it still passes."""
+        try:
+            known = await self._gate.identify_again(self._known, self._context)
+            await self._check_impersonation()
+            for asked in tuple(self._rights or ()):
+                await self._check(known.user, asked)
+        except ApiError as error:
+            self._ended_by = error
+        return self._ended_by is None
+
+    def hold(self) -> Callable[[], None]:
+        if self._known.is_free:
+            return lambda: None
+        usage = self._gate.usage
+        user = self._known.identity.user
+        if user.node and self.rests_on_objects:
+            # A node's higher limit is for the streams of its pods, not for watches.
+            user = User(f"{user.name} (watches)")
+        usage.opened(user)
+        return lambda: usage.closed(user)
+
+    def seconds_left(self) -> float | None:
+        return self._context.time_remaining()
+
+    def warn(self, text: str) -> None:
+        warning = (WARNING, text[:_WARNING_CHARS_MAX].encode())
+        before = self._context.trailing_metadata()
+        if warning not in before:
+            self._context.set_trailing_metadata((*before, warning))
+
+    def annotate(self, key: str, value: Any) -> None:
+        self._more[key] = value
+
+    def add_annotation(self, key: str, value: str) -> None:
+        annotations = self._more.setdefault("annotations", {})
+        if key in annotations or len(annotations) < _ANNOTATIONS_MAX:
+            annotations[key] = value[:_ANNOTATION_CHARS_MAX]
+
+    def name_object(self, name: str) -> None:
+        if self.audited is not None:
+            self.audited = self.audited._replace(name=name)

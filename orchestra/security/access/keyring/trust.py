@@ -1,0 +1,139 @@
+"""Reads and changes the cluster's Trust record and keyring, without I/O. Changes are made in place.
+
+The store never holds the keyring in the clear. Each master registers a public key there, and any master that
+has the keyring encrypts it for the others. That one way serves a new cluster, a new master, `cluster secure`
+and every rotation.
+"""
+
+import os
+from collections.abc import Collection
+from typing import Final
+
+from orchestra.base.errors import PreconditionFailed
+from orchestra.objects.copying import copy_of
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.pki.certificates import authority_certificate
+from orchestra.security.pki.encryption import KEY_BYTES
+from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
+
+# Each one is a certificate in every handshake. A machine that misses more replacements has to join again.
+AUTHORITIES_MAX: Final = 16
+SECRET_KEYS_MAX: Final = 1024
+_FORMER_MAX: Final = 64
+
+
+def trusted(trust: pb.Trust) -> list[pb.Authority]:
+    """The authorities that agents and clients trust."""
+    return [each for each in trust.authorities if not each.retired and not each.founding]
+
+
+def authorities_version(trust: pb.Trust) -> str:
+    """Changes whenever `trusted` does."""
+    return ",".join(each.id[:8] for each in trusted(trust))
+
+
+def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, founding_key: bytes = b"") -> None:
+    """Makes a new authority the one that signs. Its predecessor vouches for it."""
+    key = founding_key or new_key()
+    public_key = public_key_of(key)
+    authority = pb.Authority(
+        id=key_id(public_key),
+        certificate=authority_certificate(public_key, key),
+        founding=bool(founding_key),
+        created_seconds=now_seconds,
+    )
+    if trust.authorities and (before := keyring.authority_keys.get(trust.authorities[-1].id)):
+        authority.cross_certificate = authority_certificate(public_key, before)
+    trust.authorities.append(authority)
+    del trust.authorities[:-AUTHORITIES_MAX]
+    keyring.authority_keys[authority.id] = key
+    if not founding_key:
+        keyring.token_keys[authority.id] = new_key()
+
+
+def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
+    for name in sorted(set(trust.masters) - set(members or trust.masters)):
+        del trust.masters[name]
+        trust.former.append(name)
+    del trust.former[:-_FORMER_MAX]
+
+
+def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
+    """The keyring for a backup's key file."""
+    copy: pb.Keyring = copy_of(keyring)
+    if trust.authorities:
+        del copy.authorities[:]
+        copy.authorities.extend(trust.authorities)
+    return copy
+
+
+def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
+    """Retires all but the newest. Masters that are no members lose the standing of their own key."""
+    _drop_removed(trust, members)
+    for authority in trust.authorities[:-1]:
+        authority.retired = True
+
+
+def add_secret_key(keyring: pb.Keyring) -> None:
+    """Adds a random key for encrypting Secrets. Raises: PreconditionFailed if the keyring is full."""
+    if len(keyring.secret_keys) >= SECRET_KEYS_MAX:
+        raise PreconditionFailed(
+            f"the cluster has had {SECRET_KEYS_MAX} keys for Secrets, which is the limit"
+        )
+    keyring.secret_keys.append(os.urandom(KEY_BYTES))
+
+
+def publish(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str]) -> None:
+    """Hands a changed keyring to the masters. members: their names; empty on an external etcd cluster."""
+    keyring.version = trust.keyring_version = keyring.version + 1
+    _drop_removed(trust, members)
+    for master in trust.masters.values():
+        master.wrapped_keyring = b""
+    if trust.HasField("clear_keyring"):
+        trust.clear_keyring.CopyFrom(keyring)
+    hand_out(trust, keyring)
+
+
+def hand_out(trust: pb.Trust, keyring: pb.Keyring) -> None:
+    """Encrypts the keyring for each master that lacks it."""
+    for master in trust.masters.values():
+        if not master.wrapped_keyring:
+            master.wrapped_keyring = wrap(keyring.SerializeToString(), master.public_key)
+
+
+def register(trust: pb.Trust, name: str, public_key: bytes) -> None:
+    """Notes a master's key, in place of an earlier one."""
+    if trust.masters[name].public_key != public_key:
+        trust.masters[name].CopyFrom(pb.Master(public_key=public_key))
+
+
+def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now_seconds: int) -> None:
+    """What any master does for the others. keyring: its own."""
+    if not trust.keyring_version:
+        # Then every later majority includes a master with the keys.
+        if len(trust.masters) > len(members) // 2:
+            add_authority(trust, keyring, now_seconds)
+            add_secret_key(keyring)
+            publish(trust, keyring, members)
+        return
+    if keyring.version >= trust.keyring_version:
+        hand_out(trust, keyring)
+    trust.awaited[:] = [
+        name
+        for name in trust.awaited
+        if name in members and not (name in trust.masters and trust.masters[name].keyring_version)
+    ]
+    if not trust.awaited and trust.authorities[0].founding:
+        trust.authorities[0].retired = True
+
+
+def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
+    """The masters that have not confirmed the stage, the newest keyring and the encrypted resources."""
+    current = {
+        name
+        for name, master in trust.masters.items()
+        if master.stage == trust.stage
+        and master.keyring_version >= max(trust.keyring_version, 1)
+        and master.encrypted >= len(trust.encrypted)
+    }
+    return sorted(set(members or trust.masters or ("all",)) - current)

@@ -1,0 +1,105 @@
+"""What nodes and the holders of join tokens may do. No role is needed for it, and none takes it away.
+
+A node has the rights that Kubernetes' Node authorizer gives a kubelet. Many of them cover every object of a
+kind, and admission (`security/access/authz/node_restriction.py`) then confines the node to its own objects.
+`Policy` calls this. Source: Kubernetes, "Using Node Authorization".
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
+
+AGENT_JOINERS: Final = "system:bootstrappers:agents"
+MASTER_JOINERS: Final = "system:bootstrappers:masters"
+
+JOIN_AGENT: Final = Attributes("join", ORCHESTRA_GROUP, "agents")
+JOIN_MASTER: Final = Attributes("join", ORCHESTRA_GROUP, "members")
+# With a name: to speak for that node.
+CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_GROUP, "agents")
+CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_GROUP, "members")
+
+NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
+
+_READ: Final = "get list watch"
+_OWN_OBJECT: Final = "create delete get patch update"
+# The verbs that a node has for any object of a resource, by the API group and the resource.
+_ANY_OBJECT: Final = {
+    ("", "endpoints"): "get",
+    ("", "events"): "create patch update",
+    ("", "nodes"): "create patch update",
+    ("", "nodes/status"): "patch update",
+    ("", "pods"): "create delete",
+    ("", "pods/eviction"): "create",
+    ("", "pods/status"): "patch update",
+    ("", "services"): _READ,
+    ("authentication.k8s.io", "tokenreviews"): "create",
+    ("authorization.k8s.io", "localsubjectaccessreviews"): "create",
+    ("authorization.k8s.io", "subjectaccessreviews"): "create",
+    ("certificates.k8s.io", "certificatesigningrequests"): f"create {_READ}",
+    ("node.k8s.io", "runtimeclasses"): _READ,
+    ("resource.k8s.io", "resourceslices"): "create",
+    ("storage.k8s.io", "csidrivers"): _READ,
+    ("storage.k8s.io", "csinodes"): "create",
+}
+# Those for the object that has the node's name.
+_OWN_NAME: Final = {
+    ("", "nodes"): _READ,
+    ("coordination.k8s.io", "leases"): _OWN_OBJECT,
+    ("storage.k8s.io", "csinodes"): _OWN_OBJECT,
+}
+# Those for a collection whose field selector names the node.
+_OWN_SELECTION: Final = {
+    ("", "pods"): "list watch",
+    ("resource.k8s.io", "resourceslices"): "deletecollection list watch",
+}
+# Those for an object that is bound to the node, or that one of the node's pods uses.
+_RELATED: Final = {
+    ("", "configmaps"): _READ,
+    ("", "persistentvolumeclaims"): "get",
+    ("", "persistentvolumeclaims/status"): "patch update",
+    ("", "persistentvolumes"): "get",
+    ("", "pods"): _READ,
+    ("", "secrets"): _READ,
+    ("", "serviceaccounts"): "get",
+    ("", "serviceaccounts/token"): "create",
+    ("resource.k8s.io", "resourceclaims"): "get",
+    ("resource.k8s.io", "resourceslices"): "delete get patch update",
+    ("storage.k8s.io", "volumeattachments"): "get",
+}
+
+
+def image_right(verb: str, repository: str = "") -> Attributes:
+    """A right in the masters' registry: get pulls, create pushes."""
+    return Attributes(verb, ORCHESTRA_GROUP, "images", name=repository)
+
+
+def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attributes], bool]) -> bool:
+    """Whether a node, or the holder of a join token, may do what is asked.
+
+    `is_bound` says whether the object is bound to that node, or is used by one of its pods.
+    """
+    node = user.node
+    if not node:
+        return (asked[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (
+            asked[:3] == JOIN_MASTER[:3] and MASTER_JOINERS in user.groups
+        )
+    if asked[:3] == CONNECT_AGENT[:3]:
+        return asked.name in ("", node)
+    if asked[:3] == image_right("get")[:3]:
+        return True
+    resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
+
+    def is_in(table: Mapping[tuple[str, str], str]) -> bool:
+        return asked.verb in table.get((asked.group, resource), "").split()
+
+    if resource == "leases":
+        # A create has no name in its path, so admission checks that.
+        is_own = asked.namespace == NODE_LEASE_NAMESPACE and (asked.name == node or asked.verb == "create")
+        return is_own and is_in(_OWN_NAME)
+    return (
+        is_in(_ANY_OBJECT)
+        or (asked.name == node and is_in(_OWN_NAME))
+        or (asked.node == node and is_in(_OWN_SELECTION))
+        or (bool(asked.name) and is_in(_RELATED) and is_bound(node, asked))
+    )
