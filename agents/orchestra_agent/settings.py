@@ -5,11 +5,11 @@ from dataclasses import field
 from pathlib import Path
 
 from orchestra.base.records import dataclass
-from orchestra.base.units import NS_PER_MS
 from orchestra.security.auth.tokens import JoinString
-from orchestra_agent.network.pod_network.host_ports import PORT_RANGE_DEFAULT
 from orchestra_agent.node.pressure import Signal
-from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
+
+# Below Kubernetes' node ports (30000-32767) and Linux' ephemeral ports (32768-60999).
+PORT_RANGE_DEFAULT = (20_000, 29_999)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,12 +83,3 @@ class AgentSettings:
     registries: Path = Path("/etc/orchestra/registries.yaml")
     proxy_ports: Mapping[int, int] = field(default_factory=dict)
     health_port: int = 0
-
-    @property
-    def backoff(self) -> BackoffPlan:
-        """The waits of crash loops."""
-        return BackoffPlan(
-            self.backoff_initial_ms * NS_PER_MS,
-            self.backoff_max_ms * NS_PER_MS,
-            self.backoff_reset_ms * NS_PER_MS,
-        )

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
+from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.parts import Parts
 from orchestra_agent.masters.session.shared_updates import SharedOrders
@@ -40,7 +41,12 @@ class MasterHandler:
         parts = self._parts
         parts.memory.schedule()
         sent, orders = orders, self._shared.unpack(orders)
-        parts.images.follow_tags(orders, parts.registry)
+        retagged = parts.images.follow_tags(orders)
+        if retagged:
+            # Containers that are waiting for one of these images try again at once.
+            for worker in parts.registry.open():
+                if not retagged.isdisjoint(images_of(worker.pod.spec)):
+                    worker.retry_refused()
         for order in orders.orders:
             if order.object.HasField("node_resources"):
                 parts.allocatable.set_extended(order.object.node_resources.extended)

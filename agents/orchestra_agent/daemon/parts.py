@@ -7,6 +7,7 @@ from functools import partial
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_MS
 from orchestra.objects.pods.resources import amount_of
 from orchestra_agent.daemon.local_store import LocalStore, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
@@ -26,6 +27,7 @@ from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.reboots import Rebooter
+from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.event_correlator import EventCorrelator
@@ -116,6 +118,11 @@ class Parts:
         self.ports.on_claims = self.network.health_ports.yield_to
         self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
+        backoff = BackoffPlan(
+            settings.backoff_initial_ms * NS_PER_MS,
+            settings.backoff_max_ms * NS_PER_MS,
+            settings.backoff_reset_ms * NS_PER_MS,
+        )
         self.context: WorkerContext = WorkerContext(
             settings,
             runtime,
@@ -123,7 +130,7 @@ class Parts:
             self.ports,
             self.reporter,
             self.clock,
-            settings.backoff,
+            backoff,
             services=self.proxy.catalog.services,
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
@@ -148,8 +155,9 @@ class Parts:
         )
         self.orders = OrderHandler(self.context, self.registry, self.network, self.session.outbox.report)
         self.edge = ProxySwitch(
-            self.context, self.registry, self.network, self.store, self.session.outbox, self.sleep
+            self.context, self.registry, self.network, self.store.save_proxy, self.session.outbox, self.sleep
         )
+        self.context.prepare_proxy = self.edge.prepare
         self.static = StaticPods(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,
@@ -159,7 +167,7 @@ class Parts:
             partial(self.reporter.record, None),
         )
         self.pod_meter = PodMeter(runtime, self.clock)
-        self.evictions = Evictions(self.context, self.registry, self.pod_meter, self.reporter.node_changed)
+        self.evictions = Evictions(self.context, self.registry, self.reporter.node_changed)
         self.context.pressures = self.evictions.current
         self.status = NodeStatus(
             settings,

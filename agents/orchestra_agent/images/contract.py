@@ -6,6 +6,7 @@ from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
+from orchestra.images.oci import labels
 
 # Kubernetes' reasons for a container that waits.
 PULL_ERROR: Final = "ErrImagePull"
@@ -61,6 +62,20 @@ class Image:
     config: ImageConfig
     # The size of the unpacked files.
     size_bytes: int = 0
+
+
+def stands_on_node(image: Image) -> bool:
+    """Returns whether an image has only /app, and takes all other files from the node.
+
+    Only the masters' images can do that: a label must not give a stranger's image the node's files.
+    """
+    return image.config.labels.get(labels.BASE) == labels.NODE and not names_host(image.id)
+
+
+def names_host(reference: str) -> bool:
+    """Returns whether an image's name begins with a registry, and so is none of the masters' images."""
+    first, slash, _ = reference.partition("@")[0].partition("/")
+    return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,15 +10,12 @@ from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.nodes.images import SHARED_MAX, largest_images
-from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.images.contract import ImageFailure
+from orchestra_agent.images.contract import ImageFailure, stands_on_node
 from orchestra_agent.images.store import NodeImages
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.pod_model.spec.image_settings import stands_on_node
-from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
@@ -81,14 +78,14 @@ class ClusterImages(NodeImages):
             report.tls = self._identity.tls is not None
         return report
 
-    def follow_tags(self, orders: wire.Orders, pods: PodRegistry) -> None:
+    def follow_tags(self, orders: wire.Orders) -> set[str]:
         """Forgets each tag that the masters have moved, so that new containers ask the masters for it.
 
-        Containers that are waiting for such an image try again at once.
+        Returns the image names by which pods may refer to the tags in `orders`.
         """
         tags = [order.object.image_tag for order in orders.orders if order.object.HasField("image_tag")]
         if not tags:
-            return
+            return set()
         present = {(name, each.id.partition("@")[2]) for each in self.listed() for name in each.names}
         for tag in tags:
             # A pull that is under way may be about to move the name to an older image.
@@ -97,10 +94,7 @@ class ClusterImages(NodeImages):
                     self.forget_tag(tag.name)
                 except ImageFailure as error:
                     log.debug("no pod can name a tag of the masters", error=error)
-        names = {name for tag in tags for name in (tag.name, tag.name.removesuffix(":latest"))}
-        for worker in pods.open():
-            if not names.isdisjoint(images_of(worker.pod.spec)):
-                worker.retry_refused()
+        return {name for tag in tags for name in (tag.name, tag.name.removesuffix(":latest"))}
 
     async def stands_on_node(self, reference: str) -> bool:
         """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""

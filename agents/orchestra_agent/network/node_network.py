@@ -22,7 +22,8 @@ from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.kernel.ip import Range
-from orchestra_agent.network.load_balancer.health_ports import HealthPorts, ServiceHealth
+from orchestra_agent.network.load_balancer.health_ports import HealthPorts
+from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import has_tables
 from orchestra_agent.network.netfilter.shadowed_ports import CoveredPorts

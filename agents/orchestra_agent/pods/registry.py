@@ -142,6 +142,12 @@ class PodRegistry:
         with contextlib.suppress(MailboxClosed):
             await worker.tell(message)
 
+    async def tell_by_uid(self, uid: str, message: Message) -> None:
+        """Sends a message to the worker of the pod with this uid. Does nothing if the pod has finished."""
+        worker = self.get(uid)
+        if worker is not None:
+            await self.tell(worker, message)
+
     async def wait_until_gone(self, matches: Callable[[PodWorker], bool], seconds: float) -> bool:
         """Waits until no pod matches. False after `seconds` with some left."""
         with contextlib.suppress(TimeoutError):

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.kernel.sockets import OwnSockets
 from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
@@ -40,6 +39,7 @@ from orchestra_agent.runtime.contract import (
     fields_of,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
+from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.descriptors import close_all
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
 

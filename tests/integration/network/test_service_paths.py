@@ -10,7 +10,8 @@ import pytest
 
 from orchestra.objects.kinds import ENDPOINTS, NETWORK_POLICY, NODE, POD
 from orchestra_agent.network.load_balancer import health_ports
-from orchestra_agent.network.load_balancer.health_ports import HealthPorts, ServiceHealth
+from orchestra_agent.network.load_balancer.health_ports import HealthPorts
+from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from tests.conformance.place import Place, container, pod
 from tests.integration.clusters import cluster_of
 from tests.needs import needs_pod_network

@@ -1,4 +1,7 @@
-"""Switches the node's side of routes on with the first route. A node without routes does not load `edge`."""
+"""Starts the ingress proxy when the node gets its first route.
+
+This is the only module of the package that an agent without routes imports.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -9,15 +12,13 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.daemon.local_store import LocalStore
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
-from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.registry import PodRegistry
 
 if TYPE_CHECKING:
+    from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
     from orchestra_agent.network.ingress.manager import ProxyKeeper
 
 
@@ -26,18 +27,17 @@ class ProxySwitch:
 
     def __init__(
         self,
-        context: WorkerContext,
-        registry: PodRegistry,
+        context: "NodeContext",
+        registry: "LocalPods",
         network: NodeNetwork,
-        store: LocalStore,
+        save_routes: "SaveRoutes",
         outbox: Outbox,
         sleep: SleepSwitch,
     ) -> None:
-        self._parts = context, registry, network, store, outbox, sleep
+        self._parts = context, registry, network, save_routes, outbox, sleep
         self._registry = registry
         self._is_on = self._is_listing = False
         self._started = asyncio.Event()
-        context.prepare_proxy = self._prepare
 
     def start(
         self,
@@ -69,7 +69,8 @@ class ProxySwitch:
         self._is_listing &= not orders.synced
         return self._keeper.handle(orders, settling) if self._is_on else settling
 
-    async def _prepare(self, pod: core.Pod) -> None:
+    async def prepare(self, pod: core.Pod) -> None:
+        """Writes HAProxy's configuration before each start of its container. Raises: OSError."""
         await self._started.wait()
         await self._keeper.prepare(pod)
 

@@ -17,11 +17,11 @@ from orchestra.objects.pods.static_pods import PROXY, RELAY
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.daemon.local_store import LocalStore
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.ingress import manifest, relay, reports
 from orchestra_agent.network.ingress.acknowledgements import Progress
 from orchestra_agent.network.ingress.confinement import setting_of
+from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
 from orchestra_agent.network.ingress.endpoints import Endpoints, Standpoint, waking
 from orchestra_agent.network.ingress.haproxy.desired import Counters, Wanted
 from orchestra_agent.network.ingress.haproxy.proxy import HAProxy, ProxyError
@@ -34,8 +34,6 @@ from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
 from orchestra_agent.network.services.catalog import Key
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
-from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.registry import PodRegistry
 
 if TYPE_CHECKING:
     from orchestra_agent.network.ingress.sleeping import SleepingRoutes
@@ -54,10 +52,10 @@ class ProxyKeeper:
 
     def __init__(
         self,
-        context: WorkerContext,
-        registry: PodRegistry,
+        context: NodeContext,
+        registry: LocalPods,
         network: NodeNetwork,
-        store: LocalStore,
+        save_routes: SaveRoutes,
         outbox: Outbox,
         sleep: SleepSwitch,
         start_pod: Callable[[core.Pod], None],
@@ -67,7 +65,7 @@ class ProxyKeeper:
         self._context = context
         self._registry = registry
         self._network = network
-        self._store = store
+        self._save_routes = save_routes
         self._outbox = outbox
         self._sleep = sleep
         self._sleeping: SleepingRoutes | None = None
@@ -99,7 +97,7 @@ class ProxyKeeper:
         if not self.pieces:
             self._hastened_at = self._now()
         if self.pieces.handle(orders):
-            self._store.save_proxy(self.pieces.dump if self.pieces else None)
+            self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
             # While a new leader makes its routes, pods that stop still wait for the proxy.

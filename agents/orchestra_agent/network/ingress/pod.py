@@ -11,14 +11,12 @@ from orchestra.base.system.haproxy import HAProxy as Program
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.network.ingress import manifest
+from orchestra_agent.network.ingress.contract import LocalPod, LocalPods, NodeContext
 from orchestra_agent.network.ingress.haproxy.desired import Address, Counters, Wanted
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.plans import Probe
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
-from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.pods.worker import PodWorker
 
 _ANSWER_S: Final = 2.0
 _PROBE_S: Final = 1.0
@@ -55,8 +53,8 @@ class ProxyPod:
         name: str,
         folder: Path,
         make_server: Callable[[Path, tuple[str, ...], tuple[int, int]], Server],
-        context: WorkerContext,
-        registry: PodRegistry,
+        context: NodeContext,
+        registry: LocalPods,
         start: Callable[[core.Pod], None],
     ) -> None:
         self.name = name
@@ -74,7 +72,7 @@ class ProxyPod:
         self.refused: dict[str, str] = {}
 
     @property
-    def worker(self) -> PodWorker | None:
+    def worker(self) -> LocalPod | None:
         """The pod's worker, or None if there is no such pod."""
         return next((each for each in self._registry if self.is_own(each.pod)), None)
 
@@ -149,7 +147,7 @@ class ProxyPod:
         state = worker.state
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
-            await self._registry.tell(worker, events.Delete(grace_ns, undrained=True))
+            await self._registry.tell_by_uid(worker.uid, events.Delete(grace_ns, undrained=True))
 
     async def prepare(self, program: Program, wanted: Wanted) -> None:
         """Writes the folder from which HAProxy is about to start. Raises: ProxyError, OSError."""
@@ -196,7 +194,7 @@ class ProxyPod:
         """Returns HAProxy's counters of requests, or None if none runs. Raises: ProxyError, OSError."""
         return None if self._server is None else await self._server.counters()
 
-    def _open(self, worker: PodWorker, program: Program) -> None:
+    def _open(self, worker: LocalPod, program: Program) -> None:
         # Other processes of the agent have to follow the link too.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
@@ -207,7 +205,7 @@ class ProxyPod:
         self._server = self._make_server(self.folder, program.command, version)
         self._applied = None
 
-    async def _probe(self, worker: PodWorker) -> bool:
+    async def _probe(self, worker: LocalPod) -> bool:
         """Asks HAProxy whether it serves, unless it has just said so, and tells the pod's state machine."""
         container = worker.state.mains[0]
         now = asyncio.get_running_loop().time()
@@ -230,5 +228,5 @@ class ProxyPod:
             unready = silent or "HAProxy can listen on none of its ports" * has_no_port
             for probe, why in ((Probe.READINESS, unready), (Probe.LIVENESS, silent)):
                 result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
-                await self._registry.tell(worker, result)
+                await self._registry.tell_by_uid(worker.uid, result)
         return serves

@@ -21,9 +21,9 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.backends import HELD, RELEASED, released
 from orchestra_agent.network.ingress.haproxy.desired import HostKey, ServicePort, Wanted
 from orchestra_agent.network.ingress.haproxy.sockets import short_path
-from orchestra_agent.network.kernel.sockets import BACKLOG
 from orchestra_agent.network.scale_to_zero.held_connections import HELD_MAX, Gate, HeldConnections
 from orchestra_agent.network.userspace_proxy.connection import Side
+from orchestra_agent.runtime.listening_sockets import BACKLOG
 
 log = get_logger("agent.proxy")
 

@@ -1,14 +1,11 @@
-"""Where the node-port proxy gets its listening sockets from: its own process, or the spawner."""
+"""Helpers that open, connect and probe sockets in the network namespace that has the address."""
 
 import asyncio
 import errno
 import socket
-from collections.abc import Callable, Collection
-from typing import Protocol
+from collections.abc import Callable
 
 from orchestra_agent.network.kernel import netns
-
-BACKLOG = 1024
 
 
 def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.socket:
@@ -64,27 +61,3 @@ def hold_name(name: str) -> socket.socket | None:
             raise
         return None
     return lock
-
-
-class SocketProvider(Protocol):
-    """Makes listening sockets."""
-
-    async def listen(self, host: str, port: int) -> socket.socket:
-        """A listening socket, which the caller closes. Raises: OSError."""
-        ...
-
-    async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Stops listening everywhere but at `places`, each of which is a host and a port."""
-        ...
-
-
-class OwnSockets:
-    """A SocketProvider whose sockets end with this process."""
-
-    async def listen(self, host: str, port: int) -> socket.socket:
-        """Opens a listening socket in this process."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        return socket.create_server((host, port), family=family, backlog=BACKLOG)
-
-    async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Does nothing: the caller has closed the others."""

@@ -9,9 +9,10 @@ import socket
 import time
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
+from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.pod_network.host_ports import Claim
 
 if TYPE_CHECKING:
@@ -24,23 +25,6 @@ STATUS_PORT: Final = 10249
 _LOCALHOST: Final = "127.0.0.1"
 # How often a port that another program has is tried again.
 _RETRY_S: Final = 30.0
-
-
-class ServiceHealth(NamedTuple):
-    """How well a node serves Services."""
-
-    # The wall time, in seconds, since which it does not serve them as it should; None while it does.
-    failing_since: float | None
-    # Whether the node is about to be deleted.
-    is_leaving: bool
-    # What serves them: "nftables" or "userspace".
-    mode: str
-    ip_versions: tuple[int, ...]
-
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the node serves Services as it should."""
-        return self.failing_since is None
 
 
 class HealthPorts:

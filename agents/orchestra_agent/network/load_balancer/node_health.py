@@ -11,8 +11,8 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Final
 
-from orchestra_agent.network.load_balancer.health_ports import ServiceHealth
 from orchestra_agent.network.load_balancer.health_responder import Reply
+from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 
 _TEXT: Final = "text/plain; charset=utf-8"
 _NOT_FOUND: Final = Reply(HTTPStatus.NOT_FOUND, "404 page not found\n", _TEXT)

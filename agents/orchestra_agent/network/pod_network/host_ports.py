@@ -16,9 +16,7 @@ from typing import TypeAlias
 
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network.kernel.sockets import bind_error, hold_name
-
-# Below Kubernetes' node ports (30000-32767) and Linux' ephemeral ports (32768-60999).
-PORT_RANGE_DEFAULT = (20_000, 29_999)
+from orchestra_agent.settings import PORT_RANGE_DEFAULT
 
 
 class NoFreePort(OrchestraError):

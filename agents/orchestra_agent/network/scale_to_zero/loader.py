@@ -1,4 +1,7 @@
-"""Switches scaling to zero on with the first Service that wakes. Other nodes do not load `sleepers`."""
+"""Starts the node's part of scaling to zero with the first Service whose pods may sleep.
+
+This is the only module of the package that an agent without such a Service imports.
+"""
 
 import asyncio
 from collections.abc import Callable

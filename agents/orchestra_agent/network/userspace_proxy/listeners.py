@@ -11,10 +11,11 @@ from functools import partial
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.netstat import program_on_port
-from orchestra_agent.network.kernel.sockets import BACKLOG, OwnSockets, SocketProvider, datagram_socket
+from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import Place
 from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort
+from orchestra_agent.runtime.listening_sockets import BACKLOG, OwnSockets, SocketProvider
 
 log = get_logger("agent.proxy")
 

@@ -13,7 +13,6 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from orchestra.pb import core
-from orchestra_agent.network.kernel.sockets import SocketProvider
 from orchestra_agent.network.services.catalog import Key, ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, Place, Route, routes_of
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
@@ -21,6 +20,7 @@ from orchestra_agent.network.userspace_proxy.connection import Connection
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, Flows, Send
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
+from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
     from orchestra_agent.network.scale_to_zero.waker import Sleepers

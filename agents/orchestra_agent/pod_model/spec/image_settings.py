@@ -7,23 +7,9 @@ from typing import Final
 from orchestra.images.oci import labels
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.pb import core
-from orchestra_agent.images.contract import Image, ImageConfig
+from orchestra_agent.images.contract import Image, ImageConfig, stands_on_node
 
 _SIGNAL_MAX: Final = 64
-
-
-def stands_on_node(image: Image) -> bool:
-    """Returns whether an image has only /app, and takes all other files from the node.
-
-    Only the masters' images can do that: a label must not give a stranger's image the node's files.
-    """
-    return image.config.labels.get(labels.BASE) == labels.NODE and not names_host(image.id)
-
-
-def names_host(reference: str) -> bool:
-    """Returns whether an image's name begins with a registry, and so is none of the masters' images."""
-    first, slash, _ = reference.partition("@")[0].partition("/")
-    return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
 
 def image_variables(image: Image, of_node: Mapping[str, str]) -> dict[str, str]:

@@ -8,20 +8,31 @@ Source: Kubernetes, pkg/kubelet/envvars.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
 
 from orchestra.base.addresses import host_port
 from orchestra.pb import core
-from orchestra_agent.network.services.endpoints import Place
 from orchestra_agent.pod_model.spec.environment import variable_name
 
 # Each has seven variables, and the kernel starts no program with more than 2 MiB of them.
 SERVICES_MAX = 1000
 
+
+class ListenAddress(Protocol):
+    """The address and port at which the userspace proxy listens for one port of a Service."""
+
+    @property
+    def host(self) -> str: ...
+
+    @property
+    def port(self) -> int: ...
+
+
 # Tells where the ports of a Service answer on loopback.
-Places = Callable[[core.Service], Sequence[tuple[Place, core.ServicePort]]]
+Places = Callable[[core.Service], Sequence[tuple[ListenAddress, core.ServicePort]]]
 
 
-def no_places(service: core.Service) -> Sequence[tuple[Place, core.ServicePort]]:
+def no_places(service: core.Service) -> Sequence[tuple[ListenAddress, core.ServicePort]]:
     """The Places of a node without loopback addresses for Services."""
     return ()
 

@@ -10,7 +10,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
-from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig
+from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig, stands_on_node
 from orchestra_agent.node import user_ids
 from orchestra_agent.pod_model.spec import image_settings
 from orchestra_agent.pod_model.spec.environment import (
@@ -64,7 +64,7 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
 
 
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
-    if images.image is not None and not image_settings.stands_on_node(images.image):
+    if images.image is not None and not stands_on_node(images.image):
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_proxy(pod):
         return Root("programs", images.layers, shown=shown_paths())
@@ -108,7 +108,7 @@ def container_spec(
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, of_image=variables)
     plain = environment_of(pod, container, node, ports, {}, context.origins)
-    in_image = image is not None and not image_settings.stands_on_node(image)
+    in_image = image is not None and not stands_on_node(image)
     mounts = mounts_of(
         pod,
         container,

@@ -11,13 +11,21 @@ from orchestra.base.records import dataclass
 from orchestra.objects.pods.images import logins_of
 from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core
-from orchestra_agent.images.contract import PULL_ERROR, Image, ImageFailure, Images, NoPushedFolder
+from orchestra_agent.images.contract import (
+    PULL_ERROR,
+    Image,
+    ImageFailure,
+    Images,
+    NoPushedFolder,
+    names_host,
+    stands_on_node,
+)
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
-from orchestra_agent.pod_model.spec.image_settings import names_host, stands_on_node, stop_signal
+from orchestra_agent.pod_model.spec.image_settings import stop_signal
 from orchestra_agent.pods.context import WorkerContext
 
 # The least time between two reports of a pull's progress, because each costs the masters a write.

@@ -19,7 +19,6 @@ from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pod_model.spec.storage_limits import exceeded, has_limits
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.server.monitoring.metering import PodMeter
 from orchestra_agent.volumes.files.disk_use import disk_use
 
 if TYPE_CHECKING:
@@ -60,12 +59,9 @@ def _is_disk_among(short: Sequence[Shortage]) -> bool:
 class Evictions:
     """Checks every few seconds, which takes some hundred microseconds. changed: called on new conditions."""
 
-    def __init__(
-        self, context: WorkerContext, registry: PodRegistry, meter: PodMeter, changed: Callable[[], None]
-    ) -> None:
+    def __init__(self, context: WorkerContext, registry: PodRegistry, changed: Callable[[], None]) -> None:
         self._context = context
         self._registry = registry
-        self._meter = meter
         self._changed = changed
         # When each condition ends, unless its resource runs short again.
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
@@ -164,7 +160,7 @@ class Evictions:
                 if not claim_names(workers[each.uid].pod) or pressure.is_worth_stopping(each, short)
             ]
         else:
-            usage = (await self._meter.read()).usage
+            usage = await self._context.runtime.stats()
             index = 1 if short.signal is Signal.MEMORY else 2
             used: dict[str, int] = {}
             for name, found in usage.items():

@@ -1,14 +1,26 @@
-"""Tracks the ServiceAccount tokens of all pods on a node. `tokens.py` fetches and writes those of one pod."""
+"""Tracks the ServiceAccount tokens of all pods on a node.
 
-from typing import TYPE_CHECKING, Final
+`pod_tokens.py` fetches and writes those of one pod.
+"""
+
+from typing import Final, Protocol
 
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 
-if TYPE_CHECKING:
-    from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
-
 # The most tokens that wait for their pods' workers. A pod whose token was dropped asks for one.
 _OFFERED_MAX: Final = 256
+
+
+class RenewableTokens(Protocol):
+    """The tokens of one pod, as `PodTokens` keeps them."""
+
+    async def refresh(self) -> None:
+        """Fetches all tokens of the pod, unless they are current."""
+        ...
+
+    def stop(self) -> None:
+        """Stops renewing the tokens."""
+        ...
 
 
 class NodeTokens:
@@ -16,7 +28,7 @@ class NodeTokens:
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:
         self.identity = identity
-        self.pods: set[PodTokens] = set()
+        self.pods: set[RenewableTokens] = set()
         # By the pod's uid: the token that came with its order, and the node's state at that time.
         self._offered: dict[str, tuple[bytes, object]] = {}
 

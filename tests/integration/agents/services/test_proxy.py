@@ -11,10 +11,10 @@ import pytest
 
 from orchestra.hosts.local.addresses import free_port, free_ports
 from orchestra.pb import core, discovery
-from orchestra_agent.network.kernel.sockets import OwnSockets
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Address, Place, Route, routes_of
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+from orchestra_agent.runtime.listening_sockets import OwnSockets
 from tests.waiting import DEADLINE_SECONDS, until
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

@@ -16,7 +16,7 @@ from orchestra_agent.network.addressing.ipam import AddressPool, NoFreeAddress
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.kernel.rtnetlink import Route
 from orchestra_agent.network.load_balancer.candidates import announced_addresses
-from orchestra_agent.network.load_balancer.health_ports import ServiceHealth
+from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.load_balancer.node_health import health_page
 from orchestra_agent.network.netfilter import iptables
 from orchestra_agent.network.netfilter.ruleset import Ruleset, in_places

@@ -1,0 +1,70 @@
+"""What the ingress proxy needs of the rest of the agent in order to run HAProxy in static pods.
+
+The package `pods` lies above `network`, so this package does not import it. `WorkerContext`, `PodRegistry`
+and `PodWorker` implement these protocols, and `daemon/parts.py` passes them in.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+from orchestra.pb import core
+from orchestra_agent.pod_model.lifecycle.events import Event
+from orchestra_agent.pod_model.lifecycle.states import PodState
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.runtime.contract import Runtime
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.directory import PodDirectory
+
+# Stores the node's routes on disk for the next agent. Its argument is a function that encodes the routes, or
+# None if there are none.
+SaveRoutes = Callable[[Callable[[], bytes] | None], None]
+
+
+class NodeContext(Protocol):
+    """The agent's current settings, the facts of its node, and its container runtime."""
+
+    @property
+    def settings(self) -> AgentSettings: ...
+
+    @property
+    def node(self) -> NodeFacts: ...
+
+    @property
+    def runtime(self) -> Runtime: ...
+
+
+class LocalPod(Protocol):
+    """A read-only view of one pod on this node."""
+
+    @property
+    def uid(self) -> str: ...
+
+    @property
+    def title(self) -> str:
+        """The pod's name as logs and messages show it."""
+        ...
+
+    @property
+    def pod(self) -> core.Pod:
+        """The pod's manifest."""
+        ...
+
+    @property
+    def state(self) -> PodState: ...
+
+    @property
+    def directory(self) -> PodDirectory: ...
+
+
+class LocalPods(Protocol):
+    """The pods on this node."""
+
+    def __iter__(self) -> Iterator[LocalPod]: ...
+
+    def pods(self) -> list[core.Pod]:
+        """Returns the manifests of the pods that have not ended."""
+        ...
+
+    async def tell_by_uid(self, uid: str, message: Event) -> None:
+        """Sends an event to a pod's state machine. Does nothing if the pod has finished."""
+        ...

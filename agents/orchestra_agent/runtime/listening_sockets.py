@@ -1,0 +1,34 @@
+"""Where the node-port proxy gets its listening sockets from: the agent's own process, or the spawner.
+
+The spawner's sockets stay open while the agent restarts. `LocalRuntime` is the provider of those.
+"""
+
+import socket
+from collections.abc import Collection
+from typing import Protocol
+
+BACKLOG = 1024
+
+
+class SocketProvider(Protocol):
+    """Makes listening sockets."""
+
+    async def listen(self, host: str, port: int) -> socket.socket:
+        """A listening socket, which the caller closes. Raises: OSError."""
+        ...
+
+    async def close_others(self, places: Collection[tuple[str, int]]) -> None:
+        """Stops listening everywhere but at `places`, each of which is a host and a port."""
+        ...
+
+
+class OwnSockets:
+    """A SocketProvider whose sockets end with this process."""
+
+    async def listen(self, host: str, port: int) -> socket.socket:
+        """Opens a listening socket in this process."""
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        return socket.create_server((host, port), family=family, backlog=BACKLOG)
+
+    async def close_others(self, places: Collection[tuple[str, int]]) -> None:
+        """Does nothing: the caller has closed the others."""
