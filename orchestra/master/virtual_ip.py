@@ -26,7 +26,8 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, RangeResult, Result, Target, Txn
-from orchestra_agent.network.load_balancer.machine_address import Link, MachineAddress
+from orchestra_agent.network.kernel.rtnetlink import Link
+from orchestra_agent.network.load_balancer.machine_address import MachineAddress
 
 log = get_logger("master.virtual-ip")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.network.load_balancer import advertisements
+from orchestra_agent.network.load_balancer import arp_ndp
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
@@ -47,7 +47,7 @@ def answerers(lan: Lan, address: str) -> set[str]:
     ip, found = ip_address(address), set()
     # Where a reply has its kind, and the address.
     ether_type, at, kind, target = (
-        (advertisements.ARP, 6, b"\0\2", 14) if ip.version == 4 else (advertisements.IPV6, 40, b"\x88", 48)
+        (arp_ndp.ARP, 6, b"\0\2", 14) if ip.version == 4 else (arp_ndp.IPV6, 40, b"\x88", 48)
     )
     with lan.on(CENTRE), socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ether_type)) as wire:
         for _ in range(5):

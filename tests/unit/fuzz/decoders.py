@@ -50,7 +50,7 @@ from orchestra.store.replication.storage.bootstrap import single_member
 from orchestra.store.replication.storage.datadir import identity_of
 from orchestra.store.replication.storage.journal import Journal
 from orchestra_agent.network.fallback.addresses import LoopbackAddresses, decode_assignments
-from orchestra_agent.network.load_balancer import advertisements
+from orchestra_agent.network.load_balancer import advertisements, arp_ndp
 from orchestra_agent.network.load_balancer.election import Advertisement, Election
 from tests.signing_requests import signing_request
 from tests.unit.fuzz import dns_messages, go_templates, image_formats, rest_requests
@@ -194,9 +194,9 @@ def link_frames(data: bytes) -> None:
     if advertisement := advertisements.decode_advertisement(data):
         Election(1).hear(advertisement)
         assert all(len(prefix) in (3, 15) for prefix in advertisement.blocks)
-    for ether_type, size in ((advertisements.ARP, 28), (advertisements.IPV6, 72)):
-        if question := advertisements.decode_question(ether_type, data, bytes(6)):
-            assert len(advertisements.answer(question, bytes(6)).payload) == size
+    for ether_type, size in ((arp_ndp.ARP, 28), (arp_ndp.IPV6, 72)):
+        if question := arp_ndp.decode_question(ether_type, data, bytes(6)):
+            assert len(arp_ndp.answer(question, bytes(6)).payload) == size
 
 
 def wal_files(data):
@@ -301,7 +301,7 @@ TARGETS = {
             link_frames,
             [
                 *advertisements.encode_advertisement(Advertisement(2, 0, {bytes(3): 5, bytes(15): 1})),
-                advertisements.announcement(bytes(4), bytes(6)).payload,
+                arp_ndp.announcement(bytes(4), bytes(6)).payload,
                 bytes.fromhex("6000000000183aff") + bytes(32) + bytes.fromhex("870078ad") + bytes(20),
             ],
         ),

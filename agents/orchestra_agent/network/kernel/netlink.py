@@ -15,7 +15,6 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
 
-from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.kernel.socket_filter import Step, attach_filter
 
 ROUTE: Final = 0
@@ -185,16 +184,16 @@ def notifications(
     notified: Callable[[bytes], None],
     steps: Sequence[Step] = (),
     *,
-    of_pods: bool = False,
+    make_socket: Callable[[int, int, int], socket.socket] = socket.socket,
 ) -> Iterator[Callable[[], None]]:
     """Calls `notified` on the running loop with each datagram that the kernel sends to one of the groups.
 
     It gets b"" if some were lost. `steps` is a filter for them. The `with` statement gets a function that
-    handles the waiting ones at once. `of_pods` listens in the namespace of the pod network. Raises: OSError.
+    handles the waiting ones at once. It listens in the network namespace in which `make_socket` opens the
+    socket. Raises: OSError.
     """
     loop = asyncio.get_running_loop()
-    make = netns.of_node(socket.socket) if of_pods else socket.socket
-    with make(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as link:
+    with make_socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as link:
         if steps:
             attach_filter(link, steps)
         _set_receive_buffer(link, _NOTIFICATION_BUFFER_BYTES)

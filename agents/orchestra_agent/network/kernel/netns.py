@@ -73,6 +73,11 @@ def of_node(function: Callable[P, T]) -> Callable[P, T]:
     return there
 
 
+def node_socket(family: int, kind: int, protocol: int) -> socket.socket:
+    """Opens a socket in the namespace of the node's pod network. Raises: OSError."""
+    return of_node(socket.socket)(family, kind, protocol)
+
+
 def socket_towards(host: str, kind: int, protocol: int = 0) -> socket.socket:
     """Makes a socket that does not block, in the namespace from which a host is reached. Raises: OSError."""
     make = of_node(socket.socket) if node.hides(host) else socket.socket

@@ -13,7 +13,7 @@ from typing import Final
 from orchestra_agent.network.kernel.netlink import Netlink, attributes
 from orchestra_agent.network.kernel.rtnetlink import Link
 from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
-from orchestra_agent.network.load_balancer import advertisements as packets
+from orchestra_agent.network.load_balancer import advertisements, arp_ndp
 from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, without
 from orchestra_agent.network.load_balancer.election import CALL, Advertisement
 
@@ -28,9 +28,9 @@ _RTM_GETSTATS = 94
 _IFLA_STATS_LINK_64 = 1
 _ONLY_SOLICITATIONS: Final = (
     (LOAD_BYTE, 0, 0, 6),
-    (JUMP_IF_EQUAL, 0, 3, packets.ICMPV6),
+    (JUMP_IF_EQUAL, 0, 3, arp_ndp.ICMPV6),
     (LOAD_BYTE, 0, 0, 40),
-    (JUMP_IF_EQUAL, 0, 1, packets.SOLICITATION),
+    (JUMP_IF_EQUAL, 0, 1, arp_ndp.SOLICITATION),
     (RETURN, 0, 0, _FRAME_BYTES),
     (RETURN, 0, 0, 0),
 )
@@ -42,10 +42,10 @@ class LinkSockets:
     def __init__(self, link: Link) -> None:
         self._link = link
         with ExitStack() as stack:
-            self._peers = _open(stack, link.name, packets.ADVERTISEMENT)
+            self._peers = _open(stack, link.name, advertisements.ADVERTISEMENT)
             # A machine does not receive its own frames: its other agents get a copy over loopback.
-            self._siblings = _open(stack, "lo", packets.ADVERTISEMENT)
-            self._questions = {kind: _open(stack, link.name, kind) for kind in (packets.ARP, packets.IPV6)}
+            self._siblings = _open(stack, "lo", advertisements.ADVERTISEMENT)
+            self._questions = {kind: _open(stack, link.name, kind) for kind in (arp_ndp.ARP, arp_ndp.IPV6)}
             self._netlink = stack.enter_context(Netlink())
             self._stack = stack.pop_all()
         # The sockets that the caller must poll for input.
@@ -57,14 +57,15 @@ class LinkSockets:
 
     def advertise(self, advertisement: Advertisement) -> None:
         """Sends an advertisement to every agent on the link."""
-        for payload in packets.encode_advertisement(advertisement):
-            self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, payload))
+        for payload in advertisements.encode_advertisement(advertisement):
+            self.send(arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, payload))
             if advertisement.blocks != CALL:
                 self.send(
-                    packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, self._link_tag + payload), "lo"
+                    arp_ndp.Frame(advertisements.ADVERTISEMENT, arp_ndp.BROADCAST, self._link_tag + payload),
+                    "lo",
                 )
 
-    def send(self, frame: packets.Frame, device: str = "") -> None:
+    def send(self, frame: arp_ndp.Frame, device: str = "") -> None:
         """Sends a frame, which may get lost."""
         try:
             self._peers.sendto(frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.to))
@@ -79,14 +80,16 @@ class LinkSockets:
             (self._siblings, "lo", self._link_tag),
         ):
             for payload, _ in _read(reader, device):
-                if payload.startswith(tag) and (found := packets.decode_advertisement(payload[len(tag) :])):
+                if payload.startswith(tag) and (
+                    found := advertisements.decode_advertisement(payload[len(tag) :])
+                ):
                     yield found, reader is self._siblings
 
-    def questions(self) -> Iterator[packets.Question]:
+    def questions(self) -> Iterator[arp_ndp.Question]:
         """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
         for kind, reader in self._questions.items():
             for payload, mac in _read(reader, self._link.name):
-                if found := packets.decode_question(kind, payload, mac):
+                if found := arp_ndp.decode_question(kind, payload, mac):
                     yield found
 
     def packets_received(self) -> int:
@@ -108,7 +111,7 @@ class LinkSockets:
             (socket.IPV6_JOIN_GROUP, without(wanted, self._joined)),
         ):
             for address in addresses_in(changed):
-                request = packets.solicited_node_group(address) + struct.pack("=I", self._link.number)
+                request = arp_ndp.solicited_node_group(address) + struct.pack("=I", self._link.number)
                 self._members[address[:-1]].setsockopt(socket.IPPROTO_IPV6, option, request)
         for prefix in self._members.keys() - wanted.keys():
             self._members.pop(prefix).close()
@@ -124,7 +127,7 @@ class LinkSockets:
 def _open(stack: ExitStack, device: str, ether_type: int) -> socket.socket:
     made = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
     made.setblocking(False)
-    if ether_type == packets.IPV6:
+    if ether_type == arp_ndp.IPV6:
         attach_filter(made, _ONLY_SOLICITATIONS)
     made.bind((device, ether_type))
     return made

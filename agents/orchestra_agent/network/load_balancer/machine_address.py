@@ -16,9 +16,7 @@ from orchestra_agent.network.kernel import rtnetlink
 from orchestra_agent.network.kernel.ip import Ip
 from orchestra_agent.network.kernel.rtnetlink import Link, Rtnetlink
 from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN, attach_filter
-from orchestra_agent.network.load_balancer import advertisements
-
-__all__ = ["Link", "MachineAddress"]
+from orchestra_agent.network.load_balancer import arp_ndp
 
 # The bits of CAP_NET_ADMIN and CAP_NET_RAW. Source: linux/capability.h.
 _NEEDED_CAPABILITIES: Final = 1 << 12 | 1 << 13
@@ -30,8 +28,8 @@ _ANSWER_BYTES: Final = 64
 # By EtherType, the offset and the value of two bytes that mark an answer: ARP's operation, or ICMPv6's type
 # and code. The kernel drops all other frames, so that a busy link does not fill the socket.
 _ANSWER_MARKS: Final = {
-    advertisements.ARP: (6, 2),
-    advertisements.IPV6: (40, advertisements.NEIGHBOUR_ADVERTISEMENT << 8),
+    arp_ndp.ARP: (6, 2),
+    arp_ndp.IPV6: (40, arp_ndp.NEIGHBOUR_ADVERTISEMENT << 8),
 }
 
 
@@ -68,7 +66,7 @@ class MachineAddress:
 
     async def find_other_owner(self, link: Link) -> str:
         """Probes the link. Returns the MAC address of another machine that has the address, or ""."""
-        frame = advertisements.probe(self.ip.packed, link.mac)
+        frame = arp_ndp.probe(self.ip.packed, link.mac)
         offset, mark = _ANSWER_MARKS[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
             steps = [
@@ -85,7 +83,7 @@ class MachineAddress:
                 with contextlib.suppress(BlockingIOError):
                     for _ in range(_ANSWERS_MAX):
                         payload, (*_, mac) = prober.recvfrom(_ANSWER_BYTES)
-                        if advertisements.answered_address(frame.ether_type, payload) == self.ip.packed:
+                        if arp_ndp.answered_address(frame.ether_type, payload) == self.ip.packed:
                             return str(mac.hex(":"))
         return ""
 
@@ -96,7 +94,7 @@ class MachineAddress:
 
     def announce(self, link: Link) -> None:
         """Sends a gratuitous ARP request or an unsolicited neighbour advertisement."""
-        frame = advertisements.announcement(self.ip.packed, link.mac)
+        frame = arp_ndp.announcement(self.ip.packed, link.mac)
         # With the protocol 0 the socket receives nothing.
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as sender:
             sender.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.to))

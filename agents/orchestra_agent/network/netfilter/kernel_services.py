@@ -278,7 +278,7 @@ class KernelServices:
         """
         backoff = Backoff(*_RETRY_MS)
         with netlink.notifications(
-            netlink.NETFILTER, nftables.CHANGES, self._notified, of_pods=True
+            netlink.NETFILTER, nftables.CHANGES, self._notified, make_socket=netns.node_socket
         ) as self._read_notifications:
             while True:
                 await self._wake.wait()

@@ -14,7 +14,7 @@ from orchestra.objects.traffic.drops import DROPPED, drop_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import Layout
-from orchestra_agent.network.kernel import netlink
+from orchestra_agent.network.kernel import netlink, netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
 from orchestra_agent.network.policies.catalog import Catalog
@@ -243,7 +243,7 @@ class Enforcer:
                 if self._layout is not None and not is_listening:
                     self._read_notifications = stack.enter_context(
                         netlink.notifications(
-                            netlink.NETFILTER, nftables.CHANGES, self._notified, of_pods=True
+                            netlink.NETFILTER, nftables.CHANGES, self._notified, make_socket=netns.node_socket
                         )
                     )
                     stack.callback(setattr, self, "_read_notifications", lambda: None)

@@ -146,7 +146,7 @@ class NodeRoutes:
         """
         groups = rtnetlink.ALL_CHANGES
         with netlink.notifications(
-            netlink.ROUTE, groups, self._notified, rtnetlink.WITHOUT_ARP, of_pods=True
+            netlink.ROUTE, groups, self._notified, rtnetlink.WITHOUT_ARP, make_socket=netns.node_socket
         ):
             while True:
                 self._is_due.clear()
