@@ -22,12 +22,12 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.system.process_sockets import duplicate, endpoint_of, tcp_connections
+from orchestra.linux.machine_address import MachineAddress
+from orchestra.linux.rtnetlink import Link
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, RangeResult, Result, Target, Txn
-from orchestra_agent.network.kernel.rtnetlink import Link
-from orchestra_agent.network.load_balancer.machine_address import MachineAddress
 
 log = get_logger("master.virtual-ip")
 

@@ -8,11 +8,11 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Expired, Unavailable
 from orchestra.client import Client
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra_agent.network.addressing.layout import PODS
-from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.runtime.spawner import process_tags
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.network import Network

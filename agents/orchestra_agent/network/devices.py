@@ -16,9 +16,7 @@ from ipaddress import ip_network
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.addressing.layout import CLOSE_WAIT_SECONDS, GATEWAYS, Layout, Names, mac_of
-from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.rtnetlink import (
+from orchestra.linux.rtnetlink import (
     LOCAL,
     LOCAL_TABLE,
     OUR_PROTOCOL,
@@ -26,6 +24,8 @@ from orchestra_agent.network.kernel.rtnetlink import (
     Route,
     Rtnetlink,
 )
+from orchestra_agent.network.addressing.layout import CLOSE_WAIT_SECONDS, GATEWAYS, Layout, Names, mac_of
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.ruleset import removal
 from orchestra_agent.runtime.spawner import process_tags

@@ -13,6 +13,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
+from orchestra.linux.ip import Range
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -21,7 +22,6 @@ from orchestra_agent.network.addressing.layout import Family, Layout, Names
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.ip import Range
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.netfilter import nftables

@@ -6,11 +6,11 @@ Each check returns a sentence that tells users what is in the way, or "" if noth
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from orchestra.linux.rtnetlink import OUR_PROTOCOL, Route, Rtnetlink
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.network import HOST, NOT_ROOT
 from orchestra_agent.network.addressing.layout import GATEWAYS, Layout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.rtnetlink import OUR_PROTOCOL, Route, Rtnetlink
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node import user_ids
 from orchestra_agent.runtime.spawner.syscalls import is_host_root

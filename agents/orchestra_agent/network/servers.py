@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
+from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import Layout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.ip import Ip
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
 from orchestra_agent.network.services.catalog import Key, ServiceCatalog
 from orchestra_agent.network.services.frontends import Frontend, Target, dns_frontends

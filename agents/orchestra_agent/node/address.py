@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.kernel import netlink
-from orchestra_agent.network.kernel.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
+from orchestra.linux import netlink
+from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
 
 log = get_logger("agent.address")
 

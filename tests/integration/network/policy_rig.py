@@ -11,11 +11,11 @@ import struct
 import subprocess
 from ipaddress import ip_address, ip_network
 
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import Family, Layout, Names
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.ruleset import Ruleset
 from orchestra_agent.network.policies import flows, installer

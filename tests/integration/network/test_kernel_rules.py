@@ -13,11 +13,11 @@ from ipaddress import ip_address
 
 import pytest
 
+from orchestra.linux.netlink import SOCK_DIAG, Netlink
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import core
 from orchestra_agent.network import devices
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import SOCK_DIAG, Netlink
-from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices, has_tables
 from orchestra_agent.network.netfilter.ruleset import Ruleset

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.network.load_balancer import arp_ndp
+from orchestra.linux import arp_ndp
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network import devices
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.routing.device_repair import Snapshot

@@ -10,9 +10,9 @@ from orchestra.aio.http2 import frames
 from orchestra.aio.http2.grpc.heads import request_block
 from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE
+from orchestra.linux.socket_filter import RETURN, attach_filter
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
-from orchestra_agent.network.kernel.socket_filter import RETURN, attach_filter
 from tests.integration.api_master import serving
 from tests.waiting import until
 

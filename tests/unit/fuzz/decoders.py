@@ -18,6 +18,7 @@ from orchestra.api.etcd.rules import KEYS, RULES
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
+from orchestra.linux import arp_ndp
 from orchestra.objects.certificate_requests import applicant_of, client_refusal
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.field_selectors import parse_field_selector
@@ -50,7 +51,7 @@ from orchestra.store.replication.storage.bootstrap import single_member
 from orchestra.store.replication.storage.datadir import identity_of
 from orchestra.store.replication.storage.journal import Journal
 from orchestra_agent.network.fallback.addresses import LoopbackAddresses, decode_assignments
-from orchestra_agent.network.load_balancer import advertisements, arp_ndp
+from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.election import Advertisement, Election
 from tests.signing_requests import signing_request
 from tests.unit.fuzz import dns_messages, go_templates, image_formats, rest_requests

@@ -7,8 +7,8 @@ from typing import Final
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.base.records import dataclass
+from orchestra.linux.ip import Ip, Range
 from orchestra.objects.network.proxy_source import proxy_address
-from orchestra_agent.network.kernel.ip import Ip, Range
 
 # The prefixes of device names, which are the same for all agents.
 GATEWAYS = "orchg"

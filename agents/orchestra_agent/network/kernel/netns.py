@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from typing import Final, ParamSpec, TypeVar
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.kernel.ip import Ip, Range
+from orchestra.linux.ip import Ip, Range
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: netdevice(7).

@@ -10,15 +10,15 @@ from ipaddress import ip_address
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.pb import core
-from orchestra_agent.network.kernel import netlink
-from orchestra_agent.network.kernel.rtnetlink import (
+from orchestra.linux import netlink
+from orchestra.linux.rtnetlink import (
     ADDRESS_CHANGES,
     LINK_CHANGES,
     ROUTE_CHANGES,
     Link,
     is_about_virtual_ip,
 )
+from orchestra.pb import core
 from orchestra_agent.network.load_balancer.blocks import addresses_in, without
 from orchestra_agent.network.load_balancer.candidates import announced_addresses, is_candidate
 from orchestra_agent.network.load_balancer.interfaces import Interfaces

@@ -4,9 +4,9 @@ from ipaddress import ip_address
 from typing import Self
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.kernel import rtnetlink
-from orchestra_agent.network.kernel.ip import Ip, Range
-from orchestra_agent.network.kernel.rtnetlink import Link
+from orchestra.linux import rtnetlink
+from orchestra.linux.ip import Ip, Range
+from orchestra.linux.rtnetlink import Link
 
 
 @dataclass(frozen=True, slots=True)

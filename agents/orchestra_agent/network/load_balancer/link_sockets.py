@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Final
 
-from orchestra_agent.network.kernel.netlink import Netlink, attributes
-from orchestra_agent.network.kernel.rtnetlink import Link
-from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
-from orchestra_agent.network.load_balancer import advertisements, arp_ndp
+from orchestra.linux import arp_ndp
+from orchestra.linux.netlink import Netlink, attributes
+from orchestra.linux.rtnetlink import Link
+from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
+from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.blocks import Blocks, addresses_in, without
 from orchestra_agent.network.load_balancer.election import CALL, Advertisement
 

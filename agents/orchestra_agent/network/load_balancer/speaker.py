@@ -16,8 +16,8 @@ from functools import reduce
 from typing import Final, NamedTuple
 
 from orchestra.base.units import NS_PER_MS
-from orchestra_agent.network.kernel.rtnetlink import Link
-from orchestra_agent.network.load_balancer import arp_ndp
+from orchestra.linux import arp_ndp
+from orchestra.linux.rtnetlink import Link
 from orchestra_agent.network.load_balancer.blocks import (
     Blocks,
     add,

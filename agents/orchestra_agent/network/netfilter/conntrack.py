@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from orchestra.linux.netlink import DUMP, NESTED, NETFILTER, Netlink, attribute, attributes
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import DUMP, NESTED, NETFILTER, Netlink, attribute, attributes
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.services.frontends import Frontend
 from orchestra_agent.node.address import is_assigned

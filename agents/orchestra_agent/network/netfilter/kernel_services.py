@@ -9,9 +9,10 @@ from typing import Final, Protocol
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
+from orchestra.linux import netlink
+from orchestra.linux.ip import Ip
 from orchestra_agent.network.addressing.layout import Layout
-from orchestra_agent.network.kernel import netlink, netns
-from orchestra_agent.network.kernel.ip import Ip
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack, nftables
 from orchestra_agent.network.netfilter.ruleset import Owner, Ruleset
 from orchestra_agent.network.services.catalog import ServiceCatalog

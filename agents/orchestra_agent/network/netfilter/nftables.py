@@ -9,9 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from orchestra.base.system import rootless
-from orchestra_agent.network.addressing.layout import Names
-from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import (
+from orchestra.linux.netlink import (
     DUMP,
     NETFILTER,
     Netlink,
@@ -21,6 +19,8 @@ from orchestra_agent.network.kernel.netlink import (
     kind_of,
     listed,
 )
+from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.

@@ -11,8 +11,8 @@ from dataclasses import field
 
 from orchestra.base.addresses import host_port
 from orchestra.base.records import dataclass
+from orchestra.linux.ip import Ip
 from orchestra_agent.network.addressing.layout import Layout, Names
-from orchestra_agent.network.kernel.ip import Ip
 from orchestra_agent.network.netfilter.base_rules import (
     PROTOCOL_NAMES,
     base_table,

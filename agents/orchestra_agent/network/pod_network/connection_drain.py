@@ -10,7 +10,7 @@ import struct
 from collections.abc import Collection
 from typing import Final
 
-from orchestra_agent.network.kernel.netlink import DUMP, Netlink, attributes
+from orchestra.linux.netlink import DUMP, Netlink, attributes
 
 _BY_FAMILY: Final = 20
 _ESTABLISHED = 1

@@ -9,12 +9,13 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
+from orchestra.linux import netlink
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.traffic.drops import DROPPED, drop_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import Layout
-from orchestra_agent.network.kernel import netlink, netns
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
 from orchestra_agent.network.policies.catalog import Catalog

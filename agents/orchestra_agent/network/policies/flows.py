@@ -12,10 +12,10 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.linux.netlink import NESTED, NETFILTER, Netlink
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.addressing.layout import DNS_PORT, Layout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import NESTED, NETFILTER, Netlink
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.netfilter.conntrack import Flow
 from orchestra_agent.network.policies.catalog import EGRESS, INGRESS

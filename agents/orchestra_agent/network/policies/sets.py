@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final
 
-from orchestra_agent.network.kernel.netlink import NESTED, NETFILTER, Netlink, Request, attribute, attributes
+from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, Request, attribute, attributes
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.nftables import INET
 from orchestra_agent.network.policies.table import LAST_KEY, NOTHING, VALUE, Change, Element

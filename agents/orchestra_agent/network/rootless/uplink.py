@@ -17,10 +17,10 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from orchestra.base.system import rootless
+from orchestra.linux.rtnetlink import Route, Rtnetlink
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import VXLAN_PORT
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.rtnetlink import Route, Rtnetlink
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.runtime.spawner import syscalls
 

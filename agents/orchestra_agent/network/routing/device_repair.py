@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from orchestra.base.log import get_logger
+from orchestra.linux.ip import Ip
+from orchestra.linux.rtnetlink import LOCAL, MAIN_TABLE, Link, Neighbour, Route, Rtnetlink
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import Layout, mac_of
-from orchestra_agent.network.kernel.ip import Ip
-from orchestra_agent.network.kernel.rtnetlink import LOCAL, MAIN_TABLE, Link, Neighbour, Route, Rtnetlink
 
 log = get_logger("agent.network")
 

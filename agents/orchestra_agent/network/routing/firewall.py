@@ -10,11 +10,11 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
+from orchestra.linux.ip import Ip
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import Layout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.ip import Ip
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.pod_network.links import PodLinks
 

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
+from orchestra.linux import netlink, rtnetlink
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.pods.path_faults import Fault
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import Layout
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.kernel import netlink, netns, rtnetlink
-from orchestra_agent.network.kernel.rtnetlink import Rtnetlink
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing import device_repair
 from orchestra_agent.network.routing.host_route_owner import claim_host

@@ -11,12 +11,8 @@ from ipaddress import ip_network
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import VXLAN_PORT, Layout, gateway_of, mac_of, tunnel_id
-from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.ip import Ip, Range
-from orchestra_agent.network.kernel.rtnetlink import (
+from orchestra.linux.ip import Ip, Range
+from orchestra.linux.rtnetlink import (
     BLACKHOLE,
     LOCAL,
     OUR_PROTOCOL,
@@ -25,6 +21,10 @@ from orchestra_agent.network.kernel.rtnetlink import (
     Route,
     Rtnetlink,
 )
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import VXLAN_PORT, Layout, gateway_of, mac_of, tunnel_id
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.routing.device_repair import Snapshot
 from orchestra_agent.network.services.frontends import parsed
 

@@ -4,8 +4,8 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
+from orchestra.linux.ip import Ip
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
-from orchestra_agent.network.kernel.ip import Ip
 from orchestra_agent.network.services.catalog import Key
 from orchestra_agent.network.services.frontends import PROTOCOLS, Frontend
 

@@ -9,9 +9,9 @@ import struct
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from orchestra.linux.netlink import NETFILTER, Netlink, attributes
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import NETFILTER, Netlink, attributes
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.netfilter import conntrack, nftables
 from orchestra_agent.network.netfilter.sleep_rules import USED_SECONDS, USED_SET
 from orchestra_agent.network.services.frontends import Frontend

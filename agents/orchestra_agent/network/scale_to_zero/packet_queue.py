@@ -15,10 +15,10 @@ from enum import IntEnum
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, attribute, attributes
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.addressing.layout import Layout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import NESTED, NETFILTER, Netlink, attribute, attributes
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.base_rules import keyword
 from orchestra_agent.network.netfilter.sleep_rules import QUEUE_CHAIN

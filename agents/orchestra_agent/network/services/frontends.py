@@ -12,11 +12,11 @@ from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import LOCAL_API_HOST
+from orchestra.linux.ip import Ip, Range
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import DNS_PORT, Layout
-from orchestra_agent.network.kernel.ip import Ip, Range
 from orchestra_agent.network.services.endpoints import (
     Address,
     affinity_seconds,

@@ -5,13 +5,13 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from orchestra.base.log import get_logger
+from orchestra.linux.netlink import SOCK_DIAG, Netlink
 from orchestra.objects.pods.isolation import why_own_network
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.network.addressing.ipam import NoFreeAddress, number_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.netlink import SOCK_DIAG, Netlink
 from orchestra_agent.network.pod_network.connection_drain import wait_for_answers
 from orchestra_agent.network.pod_network.host_ports import NoFreePort, PortTaken
 from orchestra_agent.pod_model.lifecycle import events

@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Final
 
 from orchestra.base.log import get_logger
+from orchestra.linux.netlink import DUMP, SOCK_DIAG, Netlink, attributes
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.network.kernel.netlink import DUMP, SOCK_DIAG, Netlink, attributes
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
 

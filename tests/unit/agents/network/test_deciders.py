@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.addresses import LOCAL_API_HOST
+from orchestra.linux.rtnetlink import Route
 from orchestra.objects.network.dns_service import dns_service
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.ipam import AddressPool, NoFreeAddress
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.kernel.rtnetlink import Route
 from orchestra_agent.network.load_balancer.candidates import announced_addresses
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.load_balancer.node_health import health_page

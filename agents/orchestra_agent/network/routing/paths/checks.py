@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from orchestra.base.records import dataclass
+from orchestra.linux.ip import Range
 from orchestra.objects.pods.path_faults import Fault
-from orchestra_agent.network.kernel.ip import Range
 from orchestra_agent.network.routing.paths.health import Health, Sample
 from orchestra_agent.network.routing.paths.prober import Prober, Sent
 from orchestra_agent.network.routing.paths.probes import Kind

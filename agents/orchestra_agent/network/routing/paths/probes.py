@@ -10,8 +10,8 @@ import struct
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from orchestra.linux.ip import Ip, Range, checksum
 from orchestra_agent.network.addressing.layout import gateway_of, mac_of, tunnel_id
-from orchestra_agent.network.kernel.ip import Ip, Range, checksum
 
 # ICMP's identifiers, by which the sockets' filters know the packets. Only a call wakes the agent.
 QUIET_ID = 0x4F50

@@ -7,11 +7,11 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import Final, Self
 
+from orchestra.linux import socket_filter as bpf
+from orchestra.linux.ip import Ip
+from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.addressing.layout import PODS, VXLAN_PORT, Layout, gateway_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel import socket_filter as bpf
-from orchestra_agent.network.kernel.ip import Ip
-from orchestra_agent.network.kernel.rtnetlink import family_of
 from orchestra_agent.network.routing.paths import probes
 from orchestra_agent.network.routing.paths.probes import Kind, Probe
 from orchestra_agent.network.routing.peers import Path

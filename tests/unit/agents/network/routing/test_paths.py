@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.linux.ip import checksum
 from orchestra.objects.pods.path_faults import Fault, Trouble
 from orchestra_agent.network.addressing.layout import gateway_of
-from orchestra_agent.network.kernel.ip import checksum
 from orchestra_agent.network.routing.paths import probes
 from orchestra_agent.network.routing.paths.checks import PathChecks
 from orchestra_agent.network.routing.paths.probes import Kind, Probe

@@ -12,11 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.network.kernel import rtnetlink
-from orchestra_agent.network.kernel.ip import Ip
-from orchestra_agent.network.kernel.rtnetlink import Link, Rtnetlink
-from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN, attach_filter
-from orchestra_agent.network.load_balancer import arp_ndp
+from orchestra.linux import arp_ndp, rtnetlink
+from orchestra.linux.ip import Ip
+from orchestra.linux.rtnetlink import Link, Rtnetlink
+from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN, attach_filter
 
 # The bits of CAP_NET_ADMIN and CAP_NET_RAW. Source: linux/capability.h.
 _NEEDED_CAPABILITIES: Final = 1 << 12 | 1 << 13

@@ -9,7 +9,7 @@ import struct
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.kernel.ip import checksum
+from orchestra.linux.ip import checksum
 
 # EtherTypes.
 ARP = 0x0806

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
 
-from orchestra_agent.network.kernel.socket_filter import Step, attach_filter
+from orchestra.linux.socket_filter import Step, attach_filter
 
 ROUTE: Final = 0
 SOCK_DIAG: Final = 4

@@ -11,8 +11,8 @@ import sys
 from ipaddress import ip_address, ip_network
 from typing import ClassVar, Final, NamedTuple
 
-from orchestra_agent.network.kernel.ip import Ip, Range
-from orchestra_agent.network.kernel.netlink import (
+from orchestra.linux.ip import Ip, Range
+from orchestra.linux.netlink import (
     CREATE,
     CREATE_OR_REPLACE,
     DUMP,
@@ -21,7 +21,7 @@ from orchestra_agent.network.kernel.netlink import (
     attributes,
     kind_of,
 )
-from orchestra_agent.network.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN
+from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN
 
 # Groups of notifications, each for both IP families.
 ADDRESS_CHANGES: Final = 0x10 | 0x100
