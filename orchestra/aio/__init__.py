@@ -1,4 +1,9 @@
-"""Building blocks on asyncio: actors, supervision, work queues, back-off, gRPC servers and channels, metrics.
+"""Building blocks on asyncio, for masters (the control plane), node agents and the command line.
 
-They take time from the event loop only, so that simulations can run on a virtual clock.
+- Structuring concurrent work: `supervisor`, `actor`, `workqueue`, `backoff`, `waiting` and `racing`.
+- Keeping the event loop responsive: `time_slicing`, `long_work`, `batches`, `collector` and `loop_monitor`.
+- Running as a daemon: `lifetime`, `notify`, `hangups` and `prometheus`.
+- gRPC: `rpc` has servers and channels, and `http2` has the protocol without I/O.
+
+Timeouts and delays use the event loop's clock, so that simulations can run in virtual time.
 """

@@ -1,4 +1,7 @@
-"""Actor: a task that owns its state and handles messages from a bounded mailbox."""
+"""The base class of an actor: a task that owns its state and handles messages from a bounded mailbox.
+
+The node agent's worker for each pod is an actor.
+"""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -10,31 +13,33 @@ T = TypeVar("T")
 
 
 class Actor(ABC, Generic[T]):
-    """Handles messages one at a time; only `run` touches its state. A Supervisor runs `run`.
+    """Handles messages one at a time. Only the task that executes `run()` touches the actor's state.
 
-    An exception in receive() ends the run. The mailbox survives: after the restart, started() rebuilds the
-    state, and the next message is handled.
+    That task is started by a `Supervisor`, which restarts it after a crash. An exception in `receive()` ends
+    `run()`, but the mailbox survives: after the restart, `started()` rebuilds the state, and the actor
+    continues with the next message.
     """
 
     def __init__(self, bound: int = 1024) -> None:
+        """Creates an actor whose mailbox holds at most `bound` messages."""
         self.mailbox: Mailbox[T] = Mailbox(bound)
 
     async def started(self) -> None:
-        """Builds the state; called at each start of run()."""
+        """Hook that builds the actor's state. It is called each time `run()` begins."""
 
     @abstractmethod
     async def receive(self, message: T) -> None:
         """Handles one message."""
 
     async def stopped(self) -> None:
-        """Releases resources; called at each end of run(), also after a crash."""
+        """Hook that releases resources. It is called each time `run()` ends, also after a crash."""
 
     async def tell(self, message: T) -> None:
-        """Sends a message, waiting for room in the mailbox. Raises: MailboxClosed."""
+        """Sends a message to this actor, waiting for room in its mailbox. Raises: MailboxClosed."""
         await self.mailbox.put(message)
 
     def offer(self, message: T) -> bool:
-        """Sends a message if there is room; False if there is none. Raises: MailboxClosed."""
+        """Sends a message without waiting. Returns False if the mailbox is full. Raises: MailboxClosed."""
         return self.mailbox.offer(message)
 
     async def run(self) -> None:

@@ -1,4 +1,4 @@
-"""Exponential back-off with jitter."""
+"""Exponential back-off with jitter, for the delays between retries."""
 
 import random
 
@@ -7,7 +7,7 @@ _DEFAULT_RNG = random.Random()
 
 
 class Backoff:
-    """Waits that double from `initial_ms` to `limit_ms`, each shortened by up to half at random."""
+    """Delays that double from `initial_ms` up to `limit_ms`, each randomly shortened by up to half."""
 
     __slots__ = ("_initial_ms", "_limit_ms", "_next_ms", "_rng")
 
@@ -20,7 +20,7 @@ class Backoff:
         self._rng = rng or _DEFAULT_RNG
 
     def next_ms(self) -> int:
-        """The next wait."""
+        """Returns the delay before the next retry, and doubles the following delay."""
         wait = self._next_ms
         self._next_ms = min(wait * 2, float(self._limit_ms))
         return max(1, int(wait / 2 + self._rng.random() * wait / 2))

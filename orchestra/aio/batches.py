@@ -1,6 +1,8 @@
-"""Wakes or ends many tasks over several turns of the loop.
+"""Wakes or cancels many tasks in small batches, spread over several event loop iterations.
 
-A task that is woken runs in the next turn before it can give way, so thousands at once make one long turn.
+Every task that is woken runs in the next iteration, before it has a chance to yield. Waking thousands at once
+would therefore block the loop. That many are affected when a master (a control-plane server) closes the
+streams of all node agents, or when a connection with many open calls is lost.
 """
 
 import asyncio
@@ -10,25 +12,28 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-# The end of an agent's session takes about 0.5 ms, in steps that span several turns. Without the pause, the
-# steps of many batches would meet in one turn.
+# Closing the stream of one node agent takes about 0.5 ms, in steps that span several event loop iterations.
+# Without a pause between batches, the steps of many batches would pile up in one iteration.
 BATCH_SIZE: Final = 16
 _PAUSE_SECONDS: Final = 0.012
-# The pause for acts whose cost falls on another master, or comes on top of other batches. A late loop delays
-# its own next batch, but not those of others.
+# The pause for actions that cause work on another master, or whose work adds to that of other batches. An
+# overloaded event loop automatically delays its own next batch, but cannot slow down the batches of others.
 LONG_PAUSE_SECONDS: Final = 0.05
 
 
 def call_in_batches(
-    items: Iterable[T], act: Callable[[T], object], pause_seconds: float = _PAUSE_SECONDS
+    items: Iterable[T], action: Callable[[T], object], pause_seconds: float = _PAUSE_SECONDS
 ) -> None:
-    """Calls `act` for the first BATCH of the present items at once, and for as many after each pause."""
-    _next_batch(iter(tuple(items)), act, pause_seconds)
+    """Calls `action` for each item: for BATCH_SIZE items at once, and for BATCH_SIZE more after each pause.
+
+    It works on a copy of `items`, and returns after the first batch. Timers run the other batches.
+    """
+    _next_batch(iter(tuple(items)), action, pause_seconds)
 
 
-def _next_batch(items: Iterator[T], act: Callable[[T], object], pause_seconds: float) -> None:
+def _next_batch(items: Iterator[T], action: Callable[[T], object], pause_seconds: float) -> None:
     batch = tuple(islice(items, BATCH_SIZE))
     if len(batch) == BATCH_SIZE:
-        asyncio.get_running_loop().call_later(pause_seconds, _next_batch, items, act, pause_seconds)
+        asyncio.get_running_loop().call_later(pause_seconds, _next_batch, items, action, pause_seconds)
     for item in batch:
-        act(item)
+        action(item)

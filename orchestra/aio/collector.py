@@ -1,10 +1,13 @@
 """Runs Python's cycle collector in pauses whose length does not depend on the size of the heap.
 
-A collection stops all threads while it visits the objects of its generations. So these are kept small: what
-has survived is frozen, and no later collection visits it. Reference counting still frees a frozen object, but
-not a cycle of them. To bound that leak, one full pass runs when the heap has stayed larger by half than new
-keys, connections and tasks explain. A large heap has to triple, because its pass takes seconds and deposes
-a leader. A process whose old objects die without cycles never has one.
+A master (a control-plane server) needs short pauses, or it misses Raft heartbeats. A collection stops all
+threads while it visits the objects of its generations. So the generations are kept small: surviving objects
+are frozen with `gc.freeze()`, and no later collection visits them.
+
+Reference counting still frees a frozen object, but not a cycle of frozen objects. To bound that leak, one
+full pass over the heap runs when the heap stays 50% larger than the growth in store keys, connections and
+tasks explains. A large heap has to triple, because its full pass takes seconds and costs a Raft leader its
+leadership. A process whose old objects form no garbage cycles never needs a full pass.
 """
 
 import asyncio
@@ -13,57 +16,64 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from typing import Any, Final, Self
+from typing import Final, Self
 
 from orchestra.aio.memory import collect_all
 from orchestra.base.log import get_logger
 
 log = get_logger("collector")
 
-# Python's threshold counts new objects minus freed ones. It misses new objects that replace old ones, so a
-# timer collects too.
-_YOUNG_MAX: Final = 5000
+# Python's threshold for collecting young objects. It counts new objects minus freed ones, and so misses new
+# objects that replace old ones. Therefore a timer also collects, every _INTERVAL_SECONDS.
+_YOUNG_OBJECTS_MAX: Final = 5000
 _INTERVAL_SECONDS: Final = 0.25
-# The processor time below which an interval has made too few objects for a collection.
-_WORK_SECONDS: Final = 0.01
-_OLD_MAX: Final = 10_000
+# The timer skips its collection until the process has used this much CPU time since the previous one.
+_MIN_CPU_SECONDS: Final = 0.01
+# The oldest generation is collected, and its survivors may be frozen, when it has more objects than this.
+_OLD_OBJECTS_MAX: Final = 10_000
+# A threshold that is never reached.
 _NEVER: Final = 2**31 - 1
-# The heap is measured in blocks of Python's allocator, after this many collections by the timer.
+# The heap is measured in blocks of Python's allocator, once in this many collections by the timer.
 _MEASURE_EVERY: Final = 20
-_GROWTH: Final = 1.5
-# Even a small heap's pass takes a tenth of a second, which less than about 50 MB of garbage is not worth.
+# The factor by which the heap may exceed its expected size before a full pass.
+_GROWTH_FACTOR: Final = 1.5
+# Even on a small heap a full pass takes 0.1 s, which is not worth it for less than about 50 MB of garbage.
 _GROWTH_BLOCKS_MIN: Final = 600_000
-# A large request fills the heap for some seconds. So the pass waits for this many measurements in a row that
-# are too high, unless one is too high by more than the largest request explains.
+# A large request fills the heap for some seconds. So a full pass waits for this many consecutive measurements
+# above the limit, unless the excess is more than _REQUEST_BLOCKS, which is what the largest request needs.
 _HIGH_MEASUREMENTS: Final = 8
 _REQUEST_BLOCKS: Final = 1_500_000
-_LARGE_BLOCKS: Final = 2_000_000
-_LARGE_GROWTH: Final = 3.0
+# A heap that is expected to have more blocks than this may grow by the larger factor.
+_LARGE_HEAP_BLOCKS: Final = 2_000_000
+_LARGE_GROWTH_FACTOR: Final = 3.0
+# Estimates of legitimate heap growth.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
-# A session that another master relays has tasks, and no connection of its own.
+# Tasks count too, because a node agent whose stream is relayed by another master has no connection here.
 _BLOCKS_PER_TASK: Final = 100
 
 
 class CycleCollector:
-    """Takes over the process's collections during a `with` block."""
+    """Takes over the scheduling of the process's garbage collections during a `with` block."""
 
     def __init__(self) -> None:
-        # Returns how many records the process holds for good reason, such as the keys of a store.
+        # Returns how many records the process legitimately holds, such as the keys of a store. The owner sets
+        # it.
         self.count_records: Callable[[], int] = lambda: 0
         self.full_passes = 0
         self._loop = asyncio.get_running_loop()
-        self._thresholds = gc.get_threshold()
-        self._worked = time.process_time()
+        self._original_thresholds = gc.get_threshold()
+        self._cpu_time_at_last_step = time.process_time()
         self._collections = 0
         self._connections = self._tasks = 0
         self._high_measurements = 0
-        # The heap after the last full pass, and how much of it was explained.
-        self._blocks = self._explained_then = 0
+        # The heap size after the last full pass (or at the first measurement; 0 before that), and the result
+        # of `_explained_blocks()` at that time.
+        self._baseline_blocks = self._baseline_explained_blocks = 0
 
     def __enter__(self) -> Self:
         gc.freeze()
-        gc.set_threshold(_YOUNG_MAX, 0, _NEVER)
+        gc.set_threshold(_YOUNG_OBJECTS_MAX, 0, _NEVER)
         gc.callbacks.append(_freeze_burst)
         self._timer = self._loop.call_later(_INTERVAL_SECONDS, self._tick)
         return self
@@ -71,34 +81,35 @@ class CycleCollector:
     def __exit__(self, *_: object) -> None:
         self._timer.cancel()
         gc.callbacks.remove(_freeze_burst)
-        gc.set_threshold(*self._thresholds)
+        gc.set_threshold(*self._original_thresholds)
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(_INTERVAL_SECONDS, self._tick)
-        if time.process_time() - self._worked >= _WORK_SECONDS:
+        if time.process_time() - self._cpu_time_at_last_step >= _MIN_CPU_SECONDS:
             self.step()
-            self._worked = time.process_time()
+            self._cpu_time_at_last_step = time.process_time()
 
     def step(self) -> None:
         """Collects young objects, freezes old ones if they are many, and sometimes looks for a leak."""
         gc.collect(1)
-        if _count_old() > _OLD_MAX:
+        if _count_old() > _OLD_OBJECTS_MAX:
             gc.collect(2)
-            if _count_old() > _OLD_MAX // 2:
+            if _count_old() > _OLD_OBJECTS_MAX // 2:
                 gc.freeze()
         self._collections += 1
         if self._collections % _MEASURE_EVERY == 0:
             self._bound_leak()
 
     def _bound_leak(self) -> None:
+        """Measures the heap, and runs a full pass if the heap has stayed above its allowed size."""
         blocks = sys.getallocatedblocks()
-        if self._blocks and blocks <= self._allowed():
+        if self._baseline_blocks and blocks <= self._allowed_blocks():
             self._high_measurements = 0
             return
         self._connections = len(os.listdir("/proc/self/fd"))
         self._tasks = len(asyncio.all_tasks())
-        if self._blocks:
-            excess = blocks - self._allowed()
+        if self._baseline_blocks:
+            excess = blocks - self._allowed_blocks()
             self._high_measurements = self._high_measurements + 1 if excess > 0 else 0
             if self._high_measurements < _HIGH_MEASUREMENTS and excess < _REQUEST_BLOCKS:
                 return
@@ -107,28 +118,31 @@ class CycleCollector:
             found = collect_all()
             self.full_passes += 1
             log.info("collected old cycles", objects=found, ms=round((time.monotonic() - began) * 1000))
-        self._blocks, self._explained_then = sys.getallocatedblocks(), self._explained()
+        self._baseline_blocks = sys.getallocatedblocks()
+        self._baseline_explained_blocks = self._explained_blocks()
 
-    def _explained(self) -> int:
-        sessions = self._connections * _BLOCKS_PER_CONNECTION + self._tasks * _BLOCKS_PER_TASK
-        return self.count_records() * _BLOCKS_PER_RECORD + sessions
+    def _explained_blocks(self) -> int:
+        """Estimates the heap blocks that the current records, connections and tasks need."""
+        client_blocks = self._connections * _BLOCKS_PER_CONNECTION + self._tasks * _BLOCKS_PER_TASK
+        return self.count_records() * _BLOCKS_PER_RECORD + client_blocks
 
-    def _allowed(self) -> float:
-        expected = self._blocks + max(self._explained() - self._explained_then, 0)
-        growth = _LARGE_GROWTH if expected > _LARGE_BLOCKS else _GROWTH
+    def _allowed_blocks(self) -> float:
+        expected = self._baseline_blocks + max(self._explained_blocks() - self._baseline_explained_blocks, 0)
+        growth = _LARGE_GROWTH_FACTOR if expected > _LARGE_HEAP_BLOCKS else _GROWTH_FACTOR
         return max(expected * growth, expected + _GROWTH_BLOCKS_MIN)
 
 
 def _count_old() -> int:
-    """Counts the objects of the oldest generation within one instruction, so no other thread runs meanwhile.
+    """Counts the objects of the oldest generation, without letting another thread run meanwhile.
 
-    The list of them refers to any tuple that a thread is still building, and that thread would then fail with
-    a SystemError when it resizes the tuple.
+    The nested `map` calls create, measure and free the list of objects within one bytecode instruction. That
+    list refers to any tuple that another thread is still building, and if that thread ran now, it would fail
+    with a SystemError when it resizes the tuple.
     """
     return next(map(len, map(gc.get_objects, (2,))))
 
 
-def _freeze_burst(phase: str, info: dict[str, Any]) -> None:
-    """Freezes what a burst of work has built between two firings of the timer."""
-    if phase == "stop" and info["generation"] == 1 and _count_old() > 2 * _OLD_MAX:
+def _freeze_burst(phase: str, info: dict[str, int]) -> None:
+    """A `gc` callback that freezes the objects which a burst of work has built between two timer ticks."""
+    if phase == "stop" and info["generation"] == 1 and _count_old() > 2 * _OLD_OBJECTS_MAX:
         gc.freeze()

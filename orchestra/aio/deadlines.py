@@ -1,52 +1,56 @@
-"""Time limits of one length that share one timer, where `asyncio.timeout` sets one for each wait."""
+"""A cheaper `asyncio.timeout` for hot paths, such as every REST request, where all timeouts are equally long.
+
+`asyncio.timeout` schedules and cancels a timer for each `with` block. Here all blocks share one timer.
+"""
 
 import asyncio
 from types import TracebackType
-from typing import Any
 
 
 class SharedTimeout:
-    """`with deadlines.start():` cancels its block after `seconds`, and raises TimeoutError from it."""
+    """`with timeout.start():` cancels the block's task after `seconds`, and raises TimeoutError instead."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        # The open blocks with their ends, which ascend.
-        self._open: dict[_Block, float] = {}
-        # The loop on which the timer is set; None while it is not.
+        # The deadline, in loop time, of each running block. Insertion order is also the order of deadlines.
+        self._deadlines: dict[_Block, float] = {}
+        # The event loop on which the timer is scheduled, or None while there is no timer.
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def start(self) -> "_Block":
-        """Begins a time limit for the running task. Enter the result at once."""
+        """Starts the timeout for the running task. Use the result in a `with` statement at once."""
         loop = asyncio.get_running_loop()
-        block = _Block(self._open, asyncio.current_task(loop))
-        end = self._open[block] = loop.time() + self._seconds
+        block = _Block(self._deadlines, asyncio.current_task(loop))
+        deadline = self._deadlines[block] = loop.time() + self._seconds
         if self._loop is not loop:
             self._loop = loop
-            loop.call_at(end, self._expire, loop, end)
+            loop.call_at(deadline, self._expire, loop, deadline)
         return block
 
     def _expire(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
         # A timer may run a little before its time.
         now = max(loop.time(), due)
-        for block, end in list(self._open.items()):
-            if end > now:
-                loop.call_at(end, self._expire, loop, end)
+        for block, deadline in list(self._deadlines.items()):
+            if deadline > now:
+                loop.call_at(deadline, self._expire, loop, deadline)
                 return
             block.expire()
         self._loop = None
 
 
 class _Block:
-    __slots__ = ("_cancelling", "_open", "_task")
+    """The context manager of one `with` block. It has expired if it is no longer in `_deadlines`."""
 
-    def __init__(self, open_: dict["_Block", float], task: asyncio.Task[Any] | None) -> None:
+    __slots__ = ("_deadlines", "_earlier_cancel_requests", "_task")
+
+    def __init__(self, deadlines: dict["_Block", float], task: asyncio.Task[object] | None) -> None:
         assert task is not None
-        self._open = open_
+        self._deadlines = deadlines
         self._task = task
-        self._cancelling = task.cancelling()
+        self._earlier_cancel_requests = task.cancelling()
 
     def expire(self) -> None:
-        del self._open[self]
+        del self._deadlines[self]
         self._task.cancel()
 
     def __enter__(self) -> None:
@@ -55,7 +59,9 @@ class _Block:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        has_expired = self._open.pop(self, None) is None
-        # If another has cancelled the task too, that holds.
-        if has_expired and self._task.uncancel() <= self._cancelling and kind is asyncio.CancelledError:
+        has_expired = self._deadlines.pop(self, None) is None
+        if not has_expired:
+            return
+        # If other code has cancelled the task too, the CancelledError must propagate.
+        if self._task.uncancel() <= self._earlier_cancel_requests and kind is asyncio.CancelledError:
             raise TimeoutError from error

@@ -1,11 +1,16 @@
-"""Tells a SIGHUP that asks for a reload from the SIGHUP of a closed terminal."""
+"""Handles SIGHUP for daemons that reload their configuration on it.
+
+A terminal that closes also sends SIGHUP, and that should still terminate a daemon in the foreground. This
+module distinguishes the two cases by checking whether the controlling terminal still exists.
+"""
 
 import asyncio
 import errno
 import os
 import signal
 
-# A shell passes SIGHUP on before it exits, so the terminal may outlast the signal for a moment.
+# The delays after a SIGHUP at which the terminal is checked. There are several because a shell forwards
+# SIGHUP before it exits, so the terminal may outlast the signal for a moment.
 _TERMINAL_CHECKS_SECONDS = (0, 0.1, 1, 5)
 
 
@@ -15,28 +20,29 @@ def listen_for_hangups() -> asyncio.Event:
     The SIGHUP of a closed terminal still ends the process, unless it runs under nohup.
     """
     loop = asyncio.get_running_loop()
-    asked = asyncio.Event()
+    reload_requested = asyncio.Event()
     ends_with_terminal = signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN and _has_terminal()
 
-    def hung_up() -> None:
-        for seconds in _TERMINAL_CHECKS_SECONDS if ends_with_terminal else ():
-            loop.call_later(seconds, _end_without_terminal)
-        asked.set()
+    def on_sighup() -> None:
+        if ends_with_terminal:
+            for seconds in _TERMINAL_CHECKS_SECONDS:
+                loop.call_later(seconds, _exit_if_terminal_is_gone)
+        reload_requested.set()
 
-    loop.add_signal_handler(signal.SIGHUP, hung_up)
-    return asked
+    loop.add_signal_handler(signal.SIGHUP, on_sighup)
+    return reload_requested
 
 
 def _has_terminal() -> bool:
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
-        # A lack of descriptors is no reason to end.
+        # Running out of file descriptors does not mean that the terminal is gone.
         return error.errno in (errno.EMFILE, errno.ENFILE)
     return True
 
 
-def _end_without_terminal() -> None:
+def _exit_if_terminal_is_gone() -> None:
     if not _has_terminal():
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
         signal.raise_signal(signal.SIGHUP)

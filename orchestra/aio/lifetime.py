@@ -1,4 +1,4 @@
-"""Runs a long-lived process's event loop until a signal arrives or the parent process ends."""
+"""Runs the event loop of a daemon, such as a master or a node agent, until it is told to stop."""
 
 import asyncio
 import os
@@ -12,14 +12,16 @@ from orchestra.base.startup.garbage_collection import resume_collections
 def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_parent: bool = False) -> int:
     """Runs `main(stop)` on a new event loop, and returns its exit code. SIGINT and SIGTERM set `stop`.
 
-    With `with_parent`, the end of standard input sets it too: that is a pipe which the parent holds open.
+    With `with_parent`, the process stops together with its parent: standard input must be a pipe that the
+    parent holds open, and end-of-file on it sets `stop` too.
     """
-    # Imported here because only Linux has it, and `--help` works everywhere.
+    # Imported here because uvloop is installed only on Linux, and `--help` must work on every system.
     import uvloop
 
     async def run() -> int:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
+        # Feeds systemd's watchdog, if there is one.
         notify.attach(loop)
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, stop.set)
@@ -28,6 +30,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
             loop.add_reader(0, _read_stdin, loop, stop)
         return await main(stop)
 
+    # The cycle collector was turned off to speed up the imports at start-up.
     resume_collections()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run())

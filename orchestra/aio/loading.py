@@ -1,16 +1,17 @@
-"""Imports large modules on first use, so that a master starts without them."""
+"""Imports large modules on first use, so that a master (a control-plane server) starts without them."""
 
 import asyncio
 import importlib
-from typing import Any, Final
+from types import ModuleType
+from typing import Final
 
-_loaded: Final[dict[str, Any]] = {}
+_loaded: Final[dict[str, ModuleType]] = {}
 
 
-async def import_in_thread(name: str) -> Any:
+async def import_in_thread(name: str) -> ModuleType:
     """Imports a module in a thread, and returns it.
 
-    On the event loop, the import would keep a leader silent for longer than its followers allow.
+    On the event loop, the import could delay a Raft leader's heartbeats until its followers elect another.
     """
     if name not in _loaded:
         _loaded[name] = await asyncio.to_thread(importlib.import_module, name)

@@ -1,4 +1,9 @@
-"""Keeps long steps of work apart, so that the rest of the process runs between any two of them."""
+"""Runs CPU-bound work that cannot be split into small steps, without starving the event loop.
+
+An example is decoding or validating a very large object in the API server. `compute_in_thread` moves such
+work to a thread, and charges its time to the request's flow, in the sense of Kubernetes' API Priority and
+Fairness. `LongStepPacer` spaces out long steps that must stay on the event loop.
+"""
 
 import asyncio
 import threading
@@ -14,59 +19,64 @@ from orchestra.base.offloading import PAUSE
 
 T = TypeVar("T")
 
-# Enough for Raft's heartbeats and for a few small requests.
+# The pause before each long step on the event loop. It is enough for Raft's heartbeats and a few small
+# requests.
 _PAUSE_SECONDS: Final = 0.005
-# A thread that has computed for so long gives way for as long, which is enough for a round of Raft.
+# A worker thread that has used this much CPU time sleeps for as long. That frees the GIL for a round of Raft.
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
 class LongStepPacer:
-    """However many tasks have a long step to take, the loop is held up by one of them at a time."""
+    """Makes tasks take their long, blocking steps one at a time, with a pause before each step."""
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
 
     async def wait(self) -> None:
-        """Returns when the caller may take one long step, which it does without another await."""
+        """Returns when the caller may take one long step, which must follow without another `await`."""
         async with self._lock:
             await asyncio.sleep(_PAUSE_SECONDS)
 
 
 class FlowAccount:
-    """The share of the loop that the current request has. This base class is that of work without limits."""
+    """The current request's handle to API Priority and Fairness, which provides a subclass.
+
+    This base class does nothing, and stands for work that has no limits.
+    """
 
     __slots__ = ()
 
     @property
     def caller(self) -> object:
-        """What the requests of one flow have in common."""
+        """A key that identifies the request's flow. Requests of the same flow have equal keys."""
         return None
 
     def release_seat(self) -> None:
-        """Gives up the request's seat for good, before it waits for another server such as a webhook."""
+        """Permanently frees the concurrency seat, before the request waits for a webhook or the like."""
 
     def charge(self, began: float) -> None:
-        """Counts the time since `began`, a reading of `time.monotonic`, in which a thread worked for it."""
+        """Charges the flow for a thread's work from `began`, a value of `time.monotonic()`, until now."""
 
 
 # Flow control sets it in the task of each request that has limits.
 CURRENT_FLOW_ACCOUNT: Final[ContextVar[FlowAccount]] = ContextVar("account", default=FlowAccount())  # noqa: B039 - it has no state
 
-# The locks of `compute_in_thread`, while they are in use: one for each line, and one for each caller in it.
-_lines: Final[WeakValueDictionary[tuple[object, ...], asyncio.Lock]] = WeakValueDictionary()
+# The locks of `compute_in_thread`, while they are in use. Each queue has a lock with the key (event loop,
+# queue name), and each flow in that queue has a lock with the key (event loop, queue name, flow).
+_locks: Final[WeakValueDictionary[tuple[object, ...], asyncio.Lock]] = WeakValueDictionary()
 
 
 async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
-    """Computes in a thread what cannot be split into steps, at the expense of the current request's flow.
+    """Runs `work` in a thread, and charges its time to the current request's flow.
 
-    The work of one `queue_name` runs one at a time, because disks need the other threads. Callers take turns,
-    so a caller's backlog delays another caller by only one piece of work.
+    Calls with the same `queue_name` run one at a time, so that the thread pool keeps threads free for disk
+    I/O. Flows are served round-robin, so one flow's backlog delays another flow by only one call.
     """
     key = (asyncio.get_running_loop(), queue_name)
     account = CURRENT_FLOW_ACCOUNT.get()
     async with (
-        _lines.setdefault((*key, account.caller), asyncio.Lock()),
-        _lines.setdefault(key, asyncio.Lock()),
+        _locks.setdefault((*key, account.caller), asyncio.Lock()),
+        _locks.setdefault(key, asyncio.Lock()),
     ):
         began = time.monotonic()
         try:
@@ -77,6 +87,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
 
 
 def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
+    """Runs `work`, and makes its calls of `base.pauses.yield_to_loop_thread` sleep from time to time."""
     since = time.thread_time()
 
     def pause() -> None:
@@ -90,5 +101,5 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
 
 
 async def compute_in_thread_if(is_long: bool, work: Callable[[], T], queue_name: str) -> T:
-    """Computes long work as `compute_in_thread` does, and other work at once."""
+    """Runs `work` with `compute_in_thread` if `is_long`, and otherwise directly on the event loop."""
     return await compute_in_thread(work, queue_name) if is_long else work()

@@ -1,9 +1,12 @@
-"""Measures how long the turns of an event loop take, and logs what a long one was running.
+"""Measures how long event loop iterations take, and logs the stack of an iteration that blocks the loop.
 
-uvloop has no hook for a turn, but a timer fires at most once in each. So what passes between two firings of a
-short timer is one turn, to within that timer's interval. An idle loop would pay for such a timer. It has a
-slow one, and the kernel's timer of processor time (SIGPROF) says when work has begun. The same signal
-interrupts a long turn, and so finds its stack.
+Each process of a master (a control-plane server) runs a `LoopMonitor`. The names of its metrics and of its
+environment variable call an iteration a "turn".
+
+uvloop has no hook for an iteration, but a timer fires at most once in each. So the time between two firings
+of a short timer is the length of one iteration, to within the timer's interval. Such a timer would waste CPU
+time on an idle loop. An idle loop therefore gets a slow timer, and the kernel's CPU-time timer (SIGPROF)
+signals when work has begun. The same signal interrupts a long iteration, and its handler records the stack.
 """
 
 import asyncio
@@ -26,27 +29,30 @@ log = get_logger("loop")
 
 THRESHOLD_VARIABLE: Final = "ORCHESTRA_LONG_TURN_MS"
 BUCKET_BOUNDS_SECONDS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
-_THRESHOLD_MS: Final = 250
-_BUSY_SECONDS: Final = 0.002
-_IDLE_SECONDS: Final = 0.1
-# The timer waits longer after an interval with almost no work. On a slow machine, firing every 2 ms costs so
-# much processor time that the loop would never count as idle.
-_LULL_SECONDS: Final = 0.01
+_DEFAULT_THRESHOLD_MS: Final = 250
+# The timer's interval on a busy loop, and on an idle loop.
+_BUSY_INTERVAL_SECONDS: Final = 0.002
+_IDLE_INTERVAL_SECONDS: Final = 0.1
+# The timer's interval after a lull, which is an interval with less CPU time than _LULL_WORK_SECONDS. On a
+# slow machine, firing every 2 ms costs so much CPU time that the loop would never count as idle.
+_LULL_INTERVAL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
-# A loop is idle again once it has used less than this share of a core for so long. A short pause is not
-# enough: on a crowded machine the signal comes late, and the short turns until then count as one.
+# A loop becomes idle once it has used less than _BUSY_SHARE of a core for _CALM_SECONDS. A short pause must
+# not
+# be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are measured as one.
 _BUSY_SHARE: Final = 0.05
-_CALM_SECONDS: Final = 0.5
-# A place in the code is logged again after this time, or if its turn is twice as long.
-_QUIET_SECONDS: Final = 60.0
-_PLACES_MAX: Final = 100
+_IDLE_AFTER_SECONDS: Final = 0.5
+# A code location is logged again only after this time, or if its iteration is twice as long as the logged
+# one.
+_LOG_AGAIN_SECONDS: Final = 60.0
+_LOGGED_LOCATIONS_MAX: Final = 100
 _FRAMES_MAX: Final = 14
-# The innermost calls of threads that wait.
+# A thread whose innermost call is in one of these modules is waiting, and so has not delayed the loop.
 _WAITING_THREADS: Final = ("threading.", "concurrent.futures.", "store.replication.")
 
 
 class Durations:
-    """A histogram of seconds over BUCKETS, with its maximum."""
+    """A histogram of durations in seconds over BUCKET_BOUNDS_SECONDS, with their sum and maximum."""
 
     def __init__(self) -> None:
         # The last count is that of durations above all buckets.
@@ -61,37 +67,42 @@ class Durations:
 
 
 class LoopMonitor:
-    """Watches the running loop during a `with` block. Only a process's main thread can use it."""
+    """Monitors the running event loop during a `with` block. It needs the main thread, which gets signals."""
 
     def __init__(self, threshold_seconds: float | None = None) -> None:
-        """Logs turns that compute for `threshold_seconds`, by default for what THRESHOLD_VARIABLE says.
+        """Creates a monitor that logs each iteration which uses at least `threshold_seconds` of CPU time.
 
+        The default comes from the environment variable THRESHOLD_VARIABLE.
         Raises: UsageError if that variable is not a positive number.
         """
+        # Each iteration's wall time, and the CPU time of the loop's thread in it.
         self.wall = Durations()
         self.processor = Durations()
-        # The part of each turn's wall time in which any thread of this process computed. It includes the wait
-        # for a thread that keeps the interpreter's lock, and leaves out the wait for a busy machine.
+        # The part of each iteration's wall time in which any thread of this process used the CPU. It includes
+        # waiting for another thread that holds the GIL, and excludes waiting for an overloaded machine.
         self.busy = Durations()
-        self._used_by_all = time.process_time()
+        self._process_cpu_time = time.process_time()
         self._threshold = threshold_seconds or _configured_threshold()
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.Handle | None = None
         self._is_idle = False
-        # The time from which the loop has certainly not been waiting, and processor time at the last firing.
+        # When the timer is due. If it fires later, the loop has been working, not sleeping, since this time.
         self._due = time.monotonic()
-        self._used = time.thread_time()
-        # Both clocks at the start of the period that shows whether the loop is idle.
-        self._period = self._due, self._used
+        # The CPU time of the loop's thread when the timer last fired.
+        self._thread_cpu_time = time.thread_time()
+        # The monotonic time and the thread's CPU time at the start of the period that decides on idleness.
+        self._period_start = self._due, self._thread_cpu_time
+        # The stack that the SIGPROF handler has recorded in the current iteration, or "".
         self._stack = ""
-        # The length of the turn that was last logged for each place, since `_quiet_since`.
+        # For each code location, the length of the iteration that was last logged. Cleared every
+        # _QUIET_SECONDS.
         self._logged: dict[str, float] = {}
-        self._quiet_since = self._due
+        self._logged_cleared_at = self._due
 
     def __enter__(self) -> Self:
-        signal.signal(signal.SIGPROF, self._interrupted)
+        signal.signal(signal.SIGPROF, self._on_sigprof)
         signal.siginterrupt(signal.SIGPROF, False)
-        self._fire()
+        self._on_timer()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -102,107 +113,120 @@ class LoopMonitor:
             self._timer.cancel()
             self._timer = None
 
-    def _fire(self) -> None:
+    def _on_timer(self) -> None:
+        """Records the iteration that has just ended, and sets both timers again."""
         now = time.monotonic()
-        used = time.thread_time()
-        computed = used - self._used
-        waited = max(now - self._due, computed)
-        self.wall.add(waited)
-        self.processor.add(computed)
-        used_by_all = time.process_time()
-        busy = min(waited, used_by_all - self._used_by_all)
-        self._used_by_all = used_by_all
+        thread_cpu_time = time.thread_time()
+        cpu_seconds = thread_cpu_time - self._thread_cpu_time
+        wall_seconds = max(now - self._due, cpu_seconds)
+        self.wall.add(wall_seconds)
+        self.processor.add(cpu_seconds)
+        process_cpu_time = time.process_time()
+        busy = min(wall_seconds, process_cpu_time - self._process_cpu_time)
+        self._process_cpu_time = process_cpu_time
         self.busy.add(busy)
-        if computed >= self._threshold:
-            self._report(now, waited, computed)
+        if cpu_seconds >= self._threshold:
+            self._log_long_iteration(now, wall_seconds, cpu_seconds)
         elif busy >= self._threshold:
             self._stack = _describe_other_threads()
-            self._report(now, waited, busy)
-        is_idle = self._has_calmed(now, used, computed)
-        is_lull = computed < _LULL_WORK_SECONDS
-        delay = _IDLE_SECONDS if is_idle else _LULL_SECONDS if is_lull else _BUSY_SECONDS
+            self._log_long_iteration(now, wall_seconds, busy)
+        is_idle = self._check_idle(now, thread_cpu_time, cpu_seconds)
+        if is_idle:
+            delay = _IDLE_INTERVAL_SECONDS
+        elif cpu_seconds < _LULL_WORK_SECONDS:
+            delay = _LULL_INTERVAL_SECONDS
+        else:
+            delay = _BUSY_INTERVAL_SECONDS
         self._due = now + delay
-        self._used = used
+        self._thread_cpu_time = thread_cpu_time
         self._stack = ""
-        self._timer = self._loop.call_later(delay, self._fire)
+        self._timer = self._loop.call_later(delay, self._on_timer)
         self._is_idle = is_idle
-        signal.setitimer(signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_SECONDS if is_idle else self._threshold)
+        signal.setitimer(
+            signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_INTERVAL_SECONDS if is_idle else self._threshold
+        )
 
-    def _has_calmed(self, now: float, used: float, computed: float) -> bool:
+    def _check_idle(self, now: float, thread_cpu_time: float, cpu_seconds: float) -> bool:
+        """Returns whether the loop counts as idle now, and starts a new period if the current one is over."""
         if self._is_idle:
-            self._period = now, used
-            return computed < _BUSY_SHARE * _IDLE_SECONDS
-        began, used_before = self._period
-        if now - began < _CALM_SECONDS:
+            self._period_start = now, thread_cpu_time
+            return cpu_seconds < _BUSY_SHARE * _IDLE_INTERVAL_SECONDS
+        began, cpu_time_before = self._period_start
+        if now - began < _IDLE_AFTER_SECONDS:
             return False
-        self._period = now, used
-        return used - used_before < _BUSY_SHARE * (now - began)
+        self._period_start = now, thread_cpu_time
+        return thread_cpu_time - cpu_time_before < _BUSY_SHARE * (now - began)
 
-    def _interrupted(self, number: int, frame: FrameType | None) -> None:
-        """Runs between two instructions of the loop's thread, once the process has computed for a while."""
+    def _on_sigprof(self, number: int, frame: FrameType | None) -> None:
+        """Handles SIGPROF, which means that an idle loop has begun to work or that an iteration is long."""
         if self._is_idle:
             self._is_idle = False
-            self._period = time.monotonic(), time.thread_time()
+            self._period_start = time.monotonic(), time.thread_time()
             self._due = min(self._due, time.monotonic())
-            self._loop.call_soon_threadsafe(self._fire_early)
-        # The kernel's timer also counts other threads.
-        left = self._threshold - (time.thread_time() - self._used)
-        if left > _BUSY_SECONDS:
-            signal.setitimer(signal.ITIMER_PROF, left - _BUSY_SECONDS / 2)
+            self._loop.call_soon_threadsafe(self._run_timer_early)
+        # The kernel's timer also counts the CPU time of other threads, so it may have fired too early.
+        left = self._threshold - (time.thread_time() - self._thread_cpu_time)
+        if left > _BUSY_INTERVAL_SECONDS:
+            signal.setitimer(signal.ITIMER_PROF, left - _BUSY_INTERVAL_SECONDS / 2)
         else:
-            self._stack = _describe(frame)
+            self._stack = _format_stack(frame)
 
-    def _fire_early(self) -> None:
+    def _run_timer_early(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._fire()
+            self._on_timer()
 
-    def _report(self, now: float, waited: float, computed: float) -> None:
-        if now - self._quiet_since > _QUIET_SECONDS:
-            self._quiet_since = now
+    def _log_long_iteration(self, now: float, wall_seconds: float, cpu_seconds: float) -> None:
+        if now - self._logged_cleared_at > _LOG_AGAIN_SECONDS:
+            self._logged_cleared_at = now
             self._logged.clear()
-        place = self._stack.partition(" < ")[0]
-        if len(self._logged) < _PLACES_MAX and computed >= 2 * self._logged.get(place, 0.0):
-            self._logged[place] = computed
+        location = self._stack.partition(" < ")[0]
+        if len(self._logged) < _LOGGED_LOCATIONS_MAX and cpu_seconds >= 2 * self._logged.get(location, 0.0):
+            self._logged[location] = cpu_seconds
             log.warning(
-                "one turn of the event loop took long",
-                cpu_ms=round(computed * 1000),
-                wall_ms=round(waited * 1000),
+                "one iteration of the event loop took long",
+                cpu_ms=round(cpu_seconds * 1000),
+                wall_ms=round(wall_seconds * 1000),
                 stack=self._stack or "unknown",
             )
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds the histograms and their maxima to a scrape."""
-        for name, clock, turns in (
+        for name, clock, durations in (
             ("orchestra_loop_turn", "wall time", self.wall),
             ("orchestra_loop_turn_cpu", "processor time", self.processor),
             ("orchestra_loop_turn_busy", "processor time of all threads", self.busy),
         ):
-            help_ = f"Turns of the event loop, by {clock}."
-            metrics.histogram(f"{name}_seconds", help_, BUCKET_BOUNDS_SECONDS, turns.counts, turns.total)
-            metrics.gauge(f"{name}_max_seconds", f"The longest turn so far, by {clock}.", turns.longest)
+            help_ = f"Iterations of the event loop, by {clock}."
+            metrics.histogram(
+                f"{name}_seconds", help_, BUCKET_BOUNDS_SECONDS, durations.counts, durations.total
+            )
+            metrics.gauge(
+                f"{name}_max_seconds", f"The longest iteration so far, by {clock}.", durations.longest
+            )
 
 
 def _configured_threshold() -> float:
-    text = os.environ.get(THRESHOLD_VARIABLE) or str(_THRESHOLD_MS)
+    text = os.environ.get(THRESHOLD_VARIABLE) or str(_DEFAULT_THRESHOLD_MS)
     if not (text.isdecimal() and 0 < int(text) < 10**9):
         raise UsageError(f"{THRESHOLD_VARIABLE} must be a positive number of milliseconds, not {text!r}")
     return int(text) / 1000
 
 
 def _describe_other_threads() -> str:
-    """Returns the stacks of the threads that run Orchestra's computations, one of which delayed the loop."""
+    """Returns the stacks of the other threads that are not waiting. One of them has delayed the loop."""
     frames = sys._current_frames()
     del frames[threading.get_ident()]
-    stacks = (_describe(frame) for frame in frames.values())
+    stacks = (_format_stack(frame) for frame in frames.values())
     return " | ".join(f"thread: {stack}" for stack in stacks if not _is_waiting(stack))
 
 
 def _is_waiting(stack: str) -> bool:
+    # The second test finds the thread that sends Raft heartbeats while the event loop is blocked.
     return stack.startswith(_WAITING_THREADS) or "stand_in.StandIn" in stack
 
 
-def _describe(frame: FrameType | None) -> str:
+def _format_stack(frame: FrameType | None) -> str:
     """Returns the stack on one line, from the innermost call outwards."""
     calls: list[str] = []
     while frame is not None and len(calls) < _FRAMES_MAX:

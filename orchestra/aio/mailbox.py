@@ -1,4 +1,7 @@
-"""A bounded queue that can be closed."""
+"""A bounded asyncio queue that can be closed, which `asyncio.Queue` cannot before Python 3.13.
+
+Each `Actor` receives its messages through such a mailbox.
+"""
 
 import asyncio
 from collections import deque
@@ -10,7 +13,7 @@ T = TypeVar("T")
 
 
 class MailboxClosed(OrchestraError):
-    """The mailbox is closed and, for a reader, empty."""
+    """Raised to a writer once the mailbox is closed, and to a reader once it is closed and empty."""
 
 
 class Mailbox(Generic[T]):
@@ -23,6 +26,7 @@ class Mailbox(Generic[T]):
             raise ValueError(f"a mailbox holds at least one item, not {bound}")
         self._bound = bound
         self._items: deque[T] = deque()
+        # One future for each task that waits for an item, and for each task that waits for room.
         self._readers: deque[asyncio.Future[None]] = deque()
         self._writers: deque[asyncio.Future[None]] = deque()
         self._closed = False
@@ -36,7 +40,7 @@ class Mailbox(Generic[T]):
         return self._closed
 
     def offer(self, item: T) -> bool:
-        """Adds the item if there is room; False if there is none.
+        """Adds the item without waiting. Returns False, and adds nothing, if the mailbox is full.
 
         Raises: MailboxClosed.
         """
@@ -45,7 +49,7 @@ class Mailbox(Generic[T]):
         if len(self._items) >= self._bound:
             return False
         self._items.append(item)
-        _wake(self._readers)
+        _wake_one(self._readers)
         return True
 
     async def put(self, item: T) -> None:
@@ -57,14 +61,14 @@ class Mailbox(Generic[T]):
             await _wait(self._writers)
 
     async def get(self) -> T:
-        """The oldest item, waiting for one.
+        """Removes and returns the oldest item, waiting until there is one.
 
         Raises: MailboxClosed once closed and empty.
         """
         return (await self.take(1))[0]
 
     async def take(self, limit: int) -> list[T]:
-        """At least one and at most `limit` items, oldest first.
+        """Removes and returns at least one and at most `limit` items, oldest first.
 
         Raises: MailboxClosed once closed and empty.
         """
@@ -74,18 +78,18 @@ class Mailbox(Generic[T]):
             await _wait(self._readers)
         taken = [self._items.popleft() for _ in range(min(limit, len(self._items)))]
         for _ in taken:
-            _wake(self._writers)
+            _wake_one(self._writers)
         if self._items:
-            _wake(self._readers)
+            _wake_one(self._readers)
         return taken
 
     def close(self) -> None:
         """Refuses further items; waiting writers and readers are woken. Safe to call twice."""
         self._closed = True
         while self._readers:
-            _wake(self._readers)
+            _wake_one(self._readers)
         while self._writers:
-            _wake(self._writers)
+            _wake_one(self._writers)
 
 
 async def _wait(queue: deque[asyncio.Future[None]]) -> None:
@@ -97,12 +101,12 @@ async def _wait(queue: deque[asyncio.Future[None]]) -> None:
         if waiter in queue:
             queue.remove(waiter)
         elif waiter.done() and not waiter.cancelled():
-            # Woken and cancelled at once: pass the wake-up on to the next waiter.
-            _wake(queue)
+            # This task was woken and then cancelled before it ran: pass the wake-up on to the next waiter.
+            _wake_one(queue)
         raise
 
 
-def _wake(queue: deque[asyncio.Future[None]]) -> None:
+def _wake_one(queue: deque[asyncio.Future[None]]) -> None:
     while queue:
         waiter = queue.popleft()
         if not waiter.done():

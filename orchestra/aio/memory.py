@@ -1,4 +1,7 @@
-"""Gives the memory that a burst of work has freed back to the system. glibc's allocator would keep it."""
+"""Returns memory to the operating system after a burst of work, such as a large request.
+
+glibc's allocator would otherwise keep the freed pages, and the process's resident size would never shrink.
+"""
 
 import asyncio
 import gc
@@ -6,26 +9,31 @@ import sys
 from typing import Final
 from weakref import WeakSet
 
-_WAIT_SECONDS: Final = 3.0
+_RELEASE_DELAY_SECONDS: Final = 3.0
+# The parameter of mallopt(3) that limits the number of arenas.
 _M_ARENA_MAX: Final = -8
-# Above so many blocks of Python's allocator, a pass over the heap would be too long a pause.
+# With more blocks of Python's allocator than this, `malloc_trim` would block the event loop for too long.
 _SMALL_HEAP_BLOCKS: Final = 1_200_000
 
-# The loops with a release to come.
-_waiting: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+# The event loops on which `release_memory_soon` has scheduled a release.
+_loops_with_pending_release: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
 
 def share_one_heap() -> None:
-    """Makes later threads allocate from the main heap. glibc keeps up to 64 MB of each other one for good."""
+    """Makes threads that start later allocate from glibc's main arena.
+
+    glibc permanently keeps up to 64 MB of free memory in each other arena.
+    """
     import ctypes
 
     libc = ctypes.CDLL(None)
+    # Only glibc has `malloc_trim`, so its presence identifies the C library.
     if hasattr(libc, "malloc_trim"):
         libc.mallopt(_M_ARENA_MAX, 1)
 
 
 def release_memory() -> None:
-    """Returns the allocator's free pages to the system. It does nothing with another C library than glibc."""
+    """Returns the allocator's free pages to the system. It does nothing unless the C library is glibc."""
     import ctypes
 
     libc = ctypes.CDLL(None)
@@ -34,7 +42,7 @@ def release_memory() -> None:
 
 
 def collect_all() -> int:
-    """Frees all reference cycles, frozen ones too, and returns the number of their objects."""
+    """Frees all unreachable cycles, also those frozen by `gc.freeze()`. Returns the number of objects."""
     was_frozen = gc.get_freeze_count() > 0
     gc.unfreeze()
     found = gc.collect()
@@ -44,19 +52,19 @@ def collect_all() -> int:
 
 
 def release_memory_soon() -> None:
-    """Releases memory in a few seconds, once for all calls until then.
+    """Schedules a release of memory in a few seconds. Further calls until then share that release.
 
-    A process with a large heap only collects its young objects, and keeps the free pages for its next work.
+    A process with a large heap only collects its young objects, and keeps the free pages for later work.
     """
     loop = asyncio.get_running_loop()
 
     def release() -> None:
-        _waiting.discard(loop)
-        # An error's traceback is a young cycle, which holds the data of its request.
+        _loops_with_pending_release.discard(loop)
+        # An exception and its traceback form a young reference cycle, which holds the failed request's data.
         gc.collect(1)
         if sys.getallocatedblocks() < _SMALL_HEAP_BLOCKS:
             release_memory()
 
-    if loop not in _waiting:
-        _waiting.add(loop)
-        loop.call_later(_WAIT_SECONDS, release)
+    if loop not in _loops_with_pending_release:
+        _loops_with_pending_release.add(loop)
+        loop.call_later(_RELEASE_DELAY_SECONDS, release)

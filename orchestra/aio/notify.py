@@ -1,6 +1,7 @@
-"""Tells the service manager that this process is ready, and that its event loop still runs.
+"""Reports to the service manager, such as systemd, that this daemon is ready and that its event loop runs.
 
-Source: sd_notify(3) and sd_watchdog_enabled(3). Without a service manager all of it does nothing.
+Masters and node agents use it. Without a service manager, all functions do nothing.
+Source: sd_notify(3) and sd_watchdog_enabled(3).
 """
 
 import asyncio
@@ -12,29 +13,38 @@ from orchestra.base.log import get_logger
 
 log = get_logger("service")
 
+# How many keep-alive messages are sent in each watchdog period.
 _FEEDS_PER_PERIOD = 4
-# The manager's queue may be full during a boot.
-_SEND_SECONDS = 1.0
+# Sending may block, because the service manager's queue may be full during a boot.
+_SEND_TIMEOUT_SECONDS = 1.0
+# What `extend_stop_timeout` adds for the process's own exit.
 _EXIT_SECONDS = 20
 
 
-class _Manager:
+class _ServiceManager:
+    """The process-wide state of the connection to the service manager."""
+
+    # The address of its Unix socket, or "" if there is no service manager.
     address = ""
-    # The state is repeated in every message, so that the next one makes up for one that is lost.
+    # The READY and STATUS lines. Every message repeats them, in case an earlier message was lost.
     state = ""
-    is_deaf = False
+    # Whether the last send failed. Later sends then neither block nor log, until one succeeds.
+    is_unreachable = False
 
 
 def attach(loop: asyncio.AbstractEventLoop) -> None:
-    """Takes the manager's variables, so that no child inherits them, and feeds its watchdog from `loop`."""
+    """Reads the service manager's environment variables, and feeds its watchdog from `loop`.
+
+    The variables are removed, so that no child process inherits them.
+    """
     address = os.environ.pop("NOTIFY_SOCKET", "")
     period_us = os.environ.pop("WATCHDOG_USEC", "")
     pid = os.environ.pop("WATCHDOG_PID", "")
-    _Manager.address = "\0" + address[1:] if address.startswith("@") else address
+    _ServiceManager.address = "\0" + address[1:] if address.startswith("@") else address
     if address and period_us.isdecimal() and int(period_us) and pid in ("", str(os.getpid())):
-        # The watchdog sends SIGABRT: the log then shows where each thread stood.
+        # An expired watchdog sends SIGABRT, and faulthandler then logs the stack of each thread.
         faulthandler.enable()
-        _feed(loop, int(period_us) / 1e6 / _FEEDS_PER_PERIOD)
+        _feed_watchdog(loop, int(period_us) / 1e6 / _FEEDS_PER_PERIOD)
 
 
 def report_ready(status: str) -> None:
@@ -42,32 +52,32 @@ def report_ready(status: str) -> None:
 
     The machine's boot waits for this.
     """
-    _Manager.state = f"READY=1\nSTATUS={status}\n"
+    _ServiceManager.state = f"READY=1\nSTATUS={status}\n"
     _send("")
 
 
 def extend_stop_timeout(seconds: float) -> None:
-    """Asks the manager, while stopping, to allow `seconds` and a little more for the exit."""
-    _Manager.state = ""
+    """Asks the service manager, during shutdown, to allow `seconds` more, plus some time for the exit."""
+    _ServiceManager.state = ""
     _send(f"EXTEND_TIMEOUT_USEC={int((seconds + _EXIT_SECONDS) * 1e6)}\n")
 
 
-def _feed(loop: asyncio.AbstractEventLoop, seconds: float) -> None:
+def _feed_watchdog(loop: asyncio.AbstractEventLoop, seconds: float) -> None:
     _send("WATCHDOG=1\n")
-    loop.call_later(seconds, _feed, loop, seconds)
+    loop.call_later(seconds, _feed_watchdog, loop, seconds)
 
 
 def _send(message: str) -> None:
-    if not _Manager.address:
+    if not _ServiceManager.address:
         return
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.settimeout(0 if _Manager.is_deaf else _SEND_SECONDS)
-            sender.connect(_Manager.address)
-            sender.send((_Manager.state + message).encode())
+            sender.settimeout(0 if _ServiceManager.is_unreachable else _SEND_TIMEOUT_SECONDS)
+            sender.connect(_ServiceManager.address)
+            sender.send((_ServiceManager.state + message).encode())
     except OSError as error:
-        if not _Manager.is_deaf:
-            log.warning("the service manager does not listen", why=error)
-        _Manager.is_deaf = True
+        if not _ServiceManager.is_unreachable:
+            log.warning("cannot send a notification to the service manager", why=error)
+        _ServiceManager.is_unreachable = True
     else:
-        _Manager.is_deaf = False
+        _ServiceManager.is_unreachable = False

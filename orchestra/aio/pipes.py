@@ -1,15 +1,23 @@
-"""A bounded buffer of bytes between two tasks."""
+"""A bounded in-memory byte stream between two asyncio tasks.
+
+The API server uses it to relay streams, such as those of `exec` and port forwarding, to and from node agents.
+"""
 
 import asyncio
 from collections import deque
 from typing import Final
 
-# The most that one message to an agent carries, and that a Pipe holds before its writer waits.
+# The most bytes that one message to a node agent carries, and that a Pipe holds before its writer should
+# wait.
 PIPE_CHUNK_BYTES: Final = 256 << 10
 
 
 class Pipe:
-    """Carries bytes from one task to another. Bound: PIECE_BYTES, and one write."""
+    """Carries bytes from one task to another.
+
+    `put` never blocks, so the writer must call `wait_for_room` between writes. The pipe then holds at most
+    PIPE_CHUNK_BYTES plus one write.
+    """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -18,7 +26,7 @@ class Pipe:
 
     @property
     def is_full(self) -> bool:
-        """Whether a writer has to wait for `wait_for_room`."""
+        """Whether a writer has to call `wait_for_room` before it writes more."""
         return len(self._buffer) >= PIPE_CHUNK_BYTES
 
     @property
@@ -35,29 +43,30 @@ class Pipe:
     async def wait_for_room(self) -> None:
         """Waits until the reader has caught up."""
         while self.is_full:
-            await self._change()
+            await self._wait_for_change()
 
     def end(self) -> None:
-        """Lets the reader find the end after what the pipe holds."""
+        """Closes the writing side. The reader gets the buffered bytes, and then end-of-file."""
         self._has_ended = True
         self._wake()
 
     def discard(self) -> None:
-        """Drops what the pipe holds and what comes later, because nobody reads it."""
+        """Drops the buffered bytes and all later writes. Call it when the reader has gone."""
         self._buffer.clear()
         self.end()
 
     async def read(self) -> bytes:
-        """Returns the next bytes, and b"" at the end."""
+        """Returns up to PIPE_CHUNK_BYTES bytes, waiting until there are some. Returns b"" at end-of-file."""
         while not self._buffer and not self._has_ended:
-            await self._change()
+            await self._wait_for_change()
         data = bytes(self._buffer[:PIPE_CHUNK_BYTES])
         del self._buffer[:PIPE_CHUNK_BYTES]
         self._wake()
         return data
 
-    async def _change(self) -> None:
-        self._waiters.append(waiter := asyncio.get_running_loop().create_future())
+    async def _wait_for_change(self) -> None:
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiters.append(waiter)
         await waiter
 
     def _wake(self) -> None:

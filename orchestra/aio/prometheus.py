@@ -1,7 +1,7 @@
-"""Serves metrics to Prometheus, in its text format. It is imported only if a metrics address is configured.
+"""Serves the metrics of a master or a node agent to Prometheus, in its text format.
 
-The library prometheus-client is not used because it adds 3 to 4 MB to an agent that idles at 42 MB and may
-take 45.
+This module is imported only when metrics are needed. The library prometheus-client is not used because it
+adds 3 to 4 MB to an agent, which idles at 42 MB and has a memory budget of 45 MB.
 Source: Prometheus, "Exposition formats", text format 0.0.4.
 """
 
@@ -20,8 +20,8 @@ log = get_logger("metrics")
 
 _CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _REQUEST_BYTES_MAX = 16 << 10
-_REQUEST_S = 5.0
-_ANSWER_S = 10.0
+_REQUEST_TIMEOUT_SECONDS = 5.0
+_RESPONSE_TIMEOUT_SECONDS = 10.0
 _SCRAPES_MAX = 8
 # A client causes these errors when it sends nothing, sends too much, or disconnects.
 _CLIENT_ERRORS = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
@@ -46,7 +46,11 @@ class Metrics:
     def histogram(
         self, name: str, help_: str, bounds: Sequence[float], counts: Sequence[int], total: float
     ) -> None:
-        """Adds a histogram. `counts` has each bucket's own count, and then the count above all bounds."""
+        """Adds a histogram with the upper bucket `bounds`, whose observations add up to `total`.
+
+        `counts` is not cumulative. It has one count for each bucket, and a last one for values above all
+        bounds.
+        """
         self.families[name] = [
             f"# HELP {name} {help_}",
             f"# TYPE {name} histogram",
@@ -72,28 +76,31 @@ class Metrics:
 
 def add_process_metrics(metrics: Metrics) -> None:
     """Adds metrics of this process, with the names that Prometheus' client libraries use."""
-    tick = os.sysconf("SC_CLK_TCK")
-    page = os.sysconf("SC_PAGE_SIZE")
-    with open("/proc/self/stat") as stat, open("/proc/stat") as machine:
+    ticks_per_second = os.sysconf("SC_CLK_TCK")
+    page_bytes = os.sysconf("SC_PAGE_SIZE")
+    with open("/proc/self/stat") as stat, open("/proc/stat") as system_stat:
+        # The fields after the command name. Index 0 is field 3 of proc_pid_stat(5).
         fields = stat.read().rpartition(")")[2].split()
-        booted = next(int(line.split()[1]) for line in machine if line.startswith("btime"))
-    cpu = (int(fields[11]) + int(fields[12])) / tick
-    metrics.counter("process_cpu_seconds_total", "CPU time spent, in seconds.", cpu)
-    metrics.gauge("process_resident_memory_bytes", "Resident memory in bytes.", int(fields[21]) * page)
-    metrics.gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", int(fields[20]))
-    began = booted + int(fields[19]) / tick
-    metrics.gauge("process_start_time_seconds", "Start of the process, in Unix time.", began)
+        boot_time = next(int(line.split()[1]) for line in system_stat if line.startswith("btime"))
+    user_ticks, system_ticks = map(int, fields[11:13])
+    start_ticks, virtual_bytes, resident_pages = map(int, fields[19:22])
+    cpu_seconds = (user_ticks + system_ticks) / ticks_per_second
+    metrics.counter("process_cpu_seconds_total", "CPU time spent, in seconds.", cpu_seconds)
+    metrics.gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident_pages * page_bytes)
+    metrics.gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", virtual_bytes)
+    start_time = boot_time + start_ticks / ticks_per_second
+    metrics.gauge("process_start_time_seconds", "Start of the process, in Unix time.", start_time)
     metrics.gauge("process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    metrics.gauge("process_max_fds", "Most file descriptors that may be open.", most)
+    max_fds = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    metrics.gauge("process_max_fds", "Most file descriptors that may be open.", max_fds)
 
 
 @contextlib.asynccontextmanager
 async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> AsyncIterator[int]:
-    """Serves GET /metrics at HOST:PORT while the block runs; yields the port.
+    """Serves GET /metrics at the address `listen` (HOST:PORT) during the `with` block, and yields the port.
 
-    `read` collects the metrics, and is called once for each scrape.
-    Bound: 8 scrapes at once, each with a small request and ten seconds.
+    `read` collects the metrics, and is called once for each scrape. At most 8 scrapes run at once, each for
+    at most ten seconds.
     Raises: OrchestraError if it cannot listen on the address, UsageError for an invalid one.
     """
     host, _, port = check_address(listen).rpartition(":")
@@ -101,10 +108,10 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(*_CLIENT_ERRORS):
-            async with asyncio.timeout(_REQUEST_S):
+            async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
                 head = await reader.readuntil(b"\r\n\r\n")
-            async with scrapes, asyncio.timeout(_ANSWER_S):
-                writer.write(await _answer(head, read))
+            async with scrapes, asyncio.timeout(_RESPONSE_TIMEOUT_SECONDS):
+                writer.write(await _build_response(head, read))
                 await writer.drain()
         writer.close()
 
@@ -116,36 +123,37 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
         yield server.sockets[0].getsockname()[1]
 
 
-async def _answer(head: bytes, read: Callable[[], Awaitable[Metrics]]) -> bytes:
-    words = head.split(b"\r\n", 1)[0].split()
+async def _build_response(head: bytes, read: Callable[[], Awaitable[Metrics]]) -> bytes:
+    """Returns the whole HTTP response, given the request line and headers."""
+    request_line = head.split(b"\r\n", 1)[0].split()
     status = "200 OK"
-    kind = _CONTENT_TYPE
-    if len(words) != 3 or words[0] not in (b"GET", b"HEAD"):
+    content_type = _CONTENT_TYPE
+    if len(request_line) != 3 or request_line[0] not in (b"GET", b"HEAD"):
         status = "405 Method Not Allowed"
-        kind = "text/plain"
+        content_type = "text/plain"
         body = "use GET\n"
-    elif words[1].partition(b"?")[0] != b"/metrics":
+    elif request_line[1].partition(b"?")[0] != b"/metrics":
         status = "404 Not Found"
-        kind = "text/plain"
+        content_type = "text/plain"
         body = "metrics are at /metrics\n"
     else:
         try:
             body = (await read()).text()
         except OrchestraError as error:
             status = "503 Service Unavailable"
-            kind = "text/plain"
+            content_type = "text/plain"
             body = f"{error}\n"
         except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
             log.error("cannot collect metrics", error)
             status = "500 Internal Server Error"
-            kind = "text/plain"
+            content_type = "text/plain"
             body = "see the log\n"
     data = body.encode()
     lines = (
         f"HTTP/1.1 {status}",
-        f"Content-Type: {kind}",
+        f"Content-Type: {content_type}",
         f"Content-Length: {len(data)}",
         "Connection: close",
     )
     answer = "\r\n".join((*lines, "", "")).encode()
-    return answer if words and words[0] == b"HEAD" else answer + data
+    return answer if request_line and request_line[0] == b"HEAD" else answer + data

@@ -1,4 +1,7 @@
-"""Runs pip and other programs with the Python that runs Orchestra."""
+"""Runs pip and other programs with the Python that runs Orchestra, and describes target platforms to pip.
+
+It is used to install packages into container images, and to download wheels for remote hosts.
+"""
 
 import asyncio
 import importlib.util
@@ -9,11 +12,12 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 
-# The names that wheels for these minor versions of glibc 2 had before PEP 600.
+# The platform tags that wheels had before PEP 600, by the minor version of glibc 2.
 LEGACY_MANYLINUX_TAGS = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
+# A program that runs pip with other environment markers (PEP 508), given as JSON in its first argument.
 # pip's --platform chooses the wheels, but pip still evaluates markers for its own machine, and has no option
-# for them. On Windows it would leave out what only Linux needs, and fail for what only Windows has.
-_PIP_FOR_ANOTHER = """
+# for them. On Windows it would omit Linux-only dependencies, and fail to find Windows-only ones for Linux.
+_PIP_WITH_MARKERS = """
 import json, runpy, sys
 from pip._vendor.packaging import markers
 values = {**markers.default_environment(), **json.loads(sys.argv.pop(1))}
@@ -22,14 +26,14 @@ runpy.run_module("pip", run_name="__main__", alter_sys=True)
 """
 
 
-async def run_python(*words: str, cwd: Path | None = None) -> str:
+async def run_python(*arguments: str, cwd: Path | None = None) -> str:
     """Runs Python with these arguments, and returns "" on success or else the end of its output.
 
     Cancelling kills the program.
     """
     # -P: the user's own modules must not hide those that the program imports.
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", *words),
+        *(sys.executable, "-P", *arguments),
         cwd=cwd,
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
@@ -47,7 +51,10 @@ async def run_python(*words: str, cwd: Path | None = None) -> str:
 
 
 def linux_markers(machine: str, version: str) -> dict[str, str]:
-    """Returns the environment markers (PEP 508) of a Python such as 3.12 on Linux, for a processor."""
+    """Returns the environment markers (PEP 508) of a Python `version` such as "3.12" on Linux.
+
+    `machine` is the CPU architecture, such as "x86_64".
+    """
     return {
         "implementation_name": "cpython",
         "implementation_version": f"{version}.0",
@@ -62,7 +69,11 @@ def linux_markers(machine: str, version: str) -> dict[str, str]:
 
 
 def wheel_platform_tags(machine: str, libc: str, version: tuple[int, ...]) -> list[str]:
-    """Returns the platform tags of the wheels that run on a processor with glibc or musl, the best first."""
+    """Returns the platform tags of compatible wheels, the most specific first.
+
+    `machine` is the CPU architecture. `libc` is "musl" or else means glibc, and `version` is its (major,
+    minor).
+    """
     major, newest = version
     family = "musllinux" if libc == "musl" else "manylinux"
     names = []
@@ -74,16 +85,20 @@ def wheel_platform_tags(machine: str, libc: str, version: tuple[int, ...]) -> li
 
 
 async def run_pip(
-    verb: str, *words: str, needed_by: str, cwd: Path | None = None, markers: Mapping[str, str] | None = None
+    subcommand: str,
+    *arguments: str,
+    needed_by: str,
+    cwd: Path | None = None,
+    markers: Mapping[str, str] | None = None,
 ) -> str:
     """Runs a pip command, and returns "" on success or else the end of its output.
 
-    `markers` describe the machine that the packages are for, if that is not this one.
+    `markers` are the environment markers of the machine that the packages are for, if that is not this one.
 
-    Raises: OrchestraError, which names `needed_by`, if pip is not installed.
+    Raises: OrchestraError if pip is not installed. Its message names `needed_by` as the thing that needs pip.
     """
     if importlib.util.find_spec("pip") is None:
         raise OrchestraError(f"{needed_by} needs pip: run `{sys.executable} -m ensurepip`")
     quiet = "--quiet", "--no-input", "--disable-pip-version-check"
-    start = ("-c", _PIP_FOR_ANOTHER, json.dumps(markers)) if markers else ("-m", "pip")
-    return await run_python(*start, verb, *quiet, *words, cwd=cwd)
+    start = ("-c", _PIP_WITH_MARKERS, json.dumps(markers)) if markers else ("-m", "pip")
+    return await run_python(*start, subcommand, *quiet, *arguments, cwd=cwd)

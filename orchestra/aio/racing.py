@@ -6,26 +6,27 @@ Source: RFC 8305 (Happy Eyeballs), §5.
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-# As RFC 8305 §8 recommends: most servers answer sooner.
+# The Connection Attempt Delay that RFC 8305 §8 recommends. Most servers answer sooner.
 STAGGER_SECONDS: Final = 0.25
 
 
 async def first_to_succeed(
-    attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]],
+    attempts: Sequence[Callable[[], Coroutine[object, None, T]]],
     failures: tuple[type[BaseException], ...],
     discard: Callable[[T], Awaitable[None]] | None = None,
     *,
     stagger_seconds: float = STAGGER_SECONDS,
 ) -> tuple[int, T]:
-    """The index of the attempt that succeeded first, and its result.
+    """Returns the index of the attempt that succeeded first, and its result.
 
-    The next attempt starts when one has failed, or after `stagger_seconds` without a result.
-    discard: releases the results of attempts that succeed too late. Cancelled attempts clean up themselves.
-    Raises: the last error if every attempt has failed with one of `failures`; any other error at once.
+    The next attempt starts when an attempt has failed, or after `stagger_seconds` without a result. `discard`
+    releases the results of attempts that succeed too late. A cancelled attempt must clean up after itself.
+
+    Raises: the last error if every attempt has failed with a type in `failures`; any other error at once.
     """
     waiting = deque(enumerate(attempts))
     running: dict[asyncio.Task[T], int] = {}
@@ -48,10 +49,12 @@ async def first_to_succeed(
                 failure = error
         raise failure
     finally:
-        await _end(running, discard)
+        await _cancel_remaining(running, discard)
 
 
-async def _end(running: Collection[asyncio.Task[T]], discard: Callable[[T], Awaitable[None]] | None) -> None:
+async def _cancel_remaining(
+    running: Collection[asyncio.Task[T]], discard: Callable[[T], Awaitable[None]] | None
+) -> None:
     for task in running:
         task.cancel()
     for result in await asyncio.gather(*running, return_exceptions=True):

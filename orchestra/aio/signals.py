@@ -1,4 +1,4 @@
-"""Handles signals in an event loop, on every system."""
+"""Handles signals in an event loop, also on Windows. The command line uses it for Ctrl-C and the like."""
 
 import asyncio
 import signal
@@ -10,7 +10,8 @@ from contextlib import ExitStack, contextmanager
 def on_signals(names: tuple[str, ...], handle: Callable[[], object]) -> Iterator[None]:
     """Calls `handle` in the running loop for each of these signals, during the block.
 
-    The signals are given by name, because Windows lacks most of them. Those are left out.
+    The signals are given by name, because Windows lacks most of them. A signal that the system lacks is
+    skipped.
     """
     loop = asyncio.get_running_loop()
     with ExitStack() as undo:
@@ -19,7 +20,7 @@ def on_signals(names: tuple[str, ...], handle: Callable[[], object]) -> Iterator
                 loop.add_signal_handler(number, handle)
                 undo.callback(loop.remove_signal_handler, number)
             except NotImplementedError:
-                # The loop of Windows has no handlers, but a signal wakes it.
-                before = signal.signal(number, lambda *_: loop.call_soon_threadsafe(handle))
-                undo.callback(signal.signal, number, before)
+                # The event loop on Windows does not support signal handlers, but a signal does wake it.
+                previous_handler = signal.signal(number, lambda *_: loop.call_soon_threadsafe(handle))
+                undo.callback(signal.signal, number, previous_handler)
         yield

@@ -1,4 +1,8 @@
-"""Supervisor: runs background tasks, and logs, counts and restarts those that crash."""
+"""Runs named background tasks, and logs, counts and restarts those that crash.
+
+Masters and node agents run their long-lived tasks, such as controllers and pod workers, under a `Supervisor`.
+Logs and status reports call every supervised task an "actor".
+"""
 
 import asyncio
 import contextlib
@@ -26,17 +30,23 @@ class ActorStatus:
     """The state of a supervised task."""
 
     name: str
+    # Also true while the task waits for its restart.
     running: bool
+    # How often the task has crashed.
     restarts: int
+    # The type and message of the last crash, or "".
     last_error: str
+    # The length of the task's work queue or mailbox, or 0 if it has none.
     queue_length: int
 
 
 class SupervisedFailure(OrchestraError):
-    """An essential task has crashed; the cause is chained."""
+    """A task that was started with `restart=False` has crashed. Its exception is the `__cause__`."""
 
 
 class _Child:
+    """One supervised task, with the arguments of `Supervisor.start` and the values for `ActorStatus`."""
+
     def __init__(
         self,
         name: str,
@@ -60,7 +70,10 @@ class _Child:
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
-    """A task keeps its CancelledError until somebody asks, and its traceback leads back to the task."""
+    """Retrieves a finished task's CancelledError, to break a reference cycle.
+
+    A task keeps that exception until it is retrieved, and the exception's traceback refers back to the task.
+    """
     with contextlib.suppress(asyncio.CancelledError):
         task.exception()
 
@@ -68,7 +81,7 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
 class Supervisor:
     """Runs named tasks. One that crashes is restarted with back-off (100 ms to 30 s); the others continue.
 
-    A task started with restart=False is essential: its crash makes failed() raise.
+    A task started with `restart=False` is essential: its crash makes `wait_for_failure()` raise.
     """
 
     def __init__(self, name: str, *, rng: random.Random | None = None) -> None:
@@ -94,7 +107,10 @@ class Supervisor:
         restart: bool = True,
         queue_length: Callable[[], int] | None = None,
     ) -> None:
-        """Runs `run()` until it returns, or until stop() cancels it."""
+        """Starts a task that awaits `run()`, and calls it again after each crash if `restart` is true.
+
+        The task ends when `run()` returns or is cancelled. `queue_length` supplies that value for `status()`.
+        """
         if self._stopping:
             raise OrchestraError(f"{self._name} is stopping: {name} cannot be started")
         if name in self._children and self._children[name].running:
@@ -102,9 +118,11 @@ class Supervisor:
         child = _Child(name, run, restart, queue_length)
         child.running = True
         self._children[name] = child
-        child.task = asyncio.get_running_loop().create_task(self._keep(child), name=f"{self._name}/{name}")
+        child.task = asyncio.get_running_loop().create_task(
+            self._run_with_restarts(child), name=f"{self._name}/{name}"
+        )
 
-    async def _keep(self, child: _Child) -> None:
+    async def _run_with_restarts(self, child: _Child) -> None:
         loop = asyncio.get_running_loop()
         backoff = Backoff(RESTART_INITIAL_MS, RESTART_LIMIT_MS, rng=self._rng)
         while True:
@@ -148,7 +166,8 @@ class Supervisor:
         waiter = self._failed_future()
         if not waiter.done():
             waiter.set_exception(failure)
-            waiter.exception()  # Marks it as retrieved: nobody may be waiting in failed().
+            # Marks the exception as retrieved, because `wait_for_failure()` may never be called.
+            waiter.exception()
 
     def _failed_future(self) -> asyncio.Future[None]:
         if self._failure is None:
@@ -178,14 +197,14 @@ class Supervisor:
             task.add_done_callback(_drop_cancellation)
 
     def status(self) -> list[ActorStatus]:
-        """The state of every task, in the order of their start."""
+        """Returns the state of every task, in the order in which they were started."""
         return [child.status() for child in self._children.values()]
 
     async def stop(self) -> None:
         """Cancels every task, newest first, and waits for them to end.
 
         If it is itself cancelled, it stops the remaining tasks before it raises CancelledError.
-        Bound: a task that does not end within 10 s of its cancellation is logged and left running.
+        A task that does not end within STOP_SECONDS of its cancellation is logged and left running.
         """
         self._stopping = True
         cancelled: asyncio.CancelledError | None = None

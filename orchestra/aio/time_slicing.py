@@ -1,63 +1,77 @@
-"""Cuts bulk work into slices, so that no turn of the loop grows with the size of the cluster.
+"""Cooperative time slicing, so that no event loop iteration grows with the size of the cluster.
 
-All tasks of a loop share one allowance for each turn. A task calls `yield_if_due` between two small steps,
-and waits there for a later turn once the allowance is spent. Caches have a second allowance, because all
-other work depends on them, and long answers to calls have a third.
+Bulk work is work that grows with the cluster, such as a controller's loop over all pods. It calls
+`yield_if_due` between small steps. All tasks of an event loop share a time budget for each iteration. Once
+the budget is spent, `yield_if_due` waits for a later iteration. There are three separate budgets:
 
-A write may cost the caches more than its writer. So bulk work almost stops while they are behind: otherwise
-they would fall back for as long as it lasts.
+- one for bulk work in general;
+- one for informer caches and the scheduler, because all other work depends on them;
+- one for long responses to API calls, so that they do not queue behind controllers.
+
+A write may cost the caches more time than it costs its writer. So general bulk work almost stops while the
+caches are behind. Otherwise they would fall further behind for as long as the bulk work lasts.
 """
 
 import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterable
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-# There are three allowances, and a step that writes takes as long again when its answer comes.
+# Each budget's time in one iteration. It is this short because there are three budgets, and because a step
+# that writes to the store costs as much time again when the store's response arrives.
 SLICE_SECONDS: Final = 0.003
-# The allowance of a loop that reads no clock, so that a simulation repeats exactly.
+# Each budget's steps in one iteration, until `use_timed_budgets` is called. Simulations count steps and read
+# no clock, so that they are deterministic.
 SLICE_STEPS: Final = 64
-# How many waiting tasks wake in one turn. Those for which the allowance does not suffice stay first in line.
+# How many waiting tasks are woken in one iteration. A task that finds the budget spent keeps its place in
+# line.
 _WAKE_AT_ONCE: Final = 32
-# Caches are behind once their allowance has run out in so many turns in a row.
+# The caches count as behind once their budget has run out in this many consecutive iterations.
 BEHIND_ITERATIONS: Final = 20
 
 
-class _Allowance:
-    """What bulk work has used of the current turn, and the tasks that wait for a later one.
+class _Budget:
+    """One budget: how much of it the current iteration has used, and the tasks that wait for a later one.
 
-    caches: an allowance that comes first. While that one is behind, this one has a single step in a turn.
+    `caches` is a budget with priority. While the caches are behind, this budget allows one step per
+    iteration.
     """
 
-    def __init__(self, caches: "_Allowance | None" = None) -> None:
+    def __init__(self, caches: "_Budget | None" = None) -> None:
         self._caches = caches
-        # The turns in a row in which it has run out.
+        # The number of consecutive iterations in which the budget has run out.
         self.exhausted_iterations = 0
+        # Whether the budget is SLICE_SECONDS, and not SLICE_STEPS.
         self.is_timed = False
         self.waiting: deque[asyncio.Future[None]] = deque()
-        self.woken: list[asyncio.Future[None]] = []
+        # Tasks that were woken in this iteration but found the budget spent. They go to the front of
+        # `waiting`.
+        self.woken_too_late: list[asyncio.Future[None]] = []
+        # The steps that were requested in this iteration.
         self._steps = 0
-        self._ends = 0.0
+        # The `time.monotonic()` at which this iteration's timed budget is spent.
+        self._deadline = 0.0
         self._is_renewal_due = False
 
     def take_step(self) -> bool:
-        """Counts a step if the allowance has room for it."""
+        """Counts a step, and returns whether the budget allows it. The first step is always allowed."""
         self._steps += 1
         if self._steps == 1:
-            self._ends = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
+            self._deadline = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
             self.renew_soon()
             return True
         if self._caches is not None and self._caches.exhausted_iterations >= BEHIND_ITERATIONS:
             return False
-        return time.monotonic() < self._ends if self.is_timed else self._steps <= SLICE_STEPS
+        return time.monotonic() < self._deadline if self.is_timed else self._steps <= SLICE_STEPS
 
     def renew_soon(self) -> None:
+        """Schedules the reset of the budget for the next iteration."""
         if not self._is_renewal_due:
             self._is_renewal_due = True
             asyncio.get_running_loop().call_soon(self._renew)
@@ -65,8 +79,8 @@ class _Allowance:
     def _renew(self) -> None:
         self._steps = 0
         self._is_renewal_due = False
-        self.waiting.extendleft(reversed(self.woken))
-        self.woken.clear()
+        self.waiting.extendleft(reversed(self.woken_too_late))
+        self.woken_too_late.clear()
         self.exhausted_iterations = self.exhausted_iterations + 1 if self.waiting else 0
         for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
             waiter = self.waiting.popleft()
@@ -76,40 +90,54 @@ class _Allowance:
             self.renew_soon()
 
 
-_allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[_Allowance, ...]]] = WeakKeyDictionary()
+class _Budgets(NamedTuple):
+    """The three budgets of one event loop."""
+
+    general: _Budget
+    caches: _Budget
+    responses: _Budget
 
 
-def _of_loop() -> tuple[_Allowance, ...]:
+_budgets_by_loop: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Budgets]] = WeakKeyDictionary()
+
+
+def _current_budgets() -> _Budgets:
     loop = asyncio.get_running_loop()
-    if (found := _allowances.get(loop)) is None:
-        caches = _Allowance()
-        found = _allowances[loop] = _Allowance(caches), caches, _Allowance()
-    return found
+    if (budgets := _budgets_by_loop.get(loop)) is None:
+        caches = _Budget()
+        budgets = _budgets_by_loop[loop] = _Budgets(_Budget(caches), caches, _Budget())
+    return budgets
 
 
 def use_timed_budgets() -> None:
-    """Measures the allowances of this loop in SLICE_SECONDS from now on. A daemon calls it at its start."""
-    for allowance in _of_loop():
-        allowance.is_timed = True
+    """Makes this event loop's budgets count time instead of steps. A daemon calls it when it starts."""
+    for budget in _current_budgets():
+        budget.is_timed = True
 
 
 async def yield_if_due(*, for_cache: bool = False, for_response: bool = False) -> None:
-    """Returns when the caller may take a small step, which is at once while this turn has room for it.
+    """Returns when the caller may take a small step: at once, unless this iteration's budget is spent.
 
-    Long answers to calls have an allowance of their own, so that they do not wait in line with controllers.
+    `for_cache` and `for_response` select the budget of the caches, or that of long responses to API calls.
     """
-    allowance = _of_loop()[2 if for_response else for_cache]
-    line: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = allowance.waiting
-    while not allowance.take_step():
+    budgets = _current_budgets()
+    if for_response:
+        budget = budgets.responses
+    elif for_cache:
+        budget = budgets.caches
+    else:
+        budget = budgets.general
+    queue: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = budget.waiting
+    while not budget.take_step():
         waiter = asyncio.get_running_loop().create_future()
-        line.append(waiter)
+        queue.append(waiter)
         await waiter
-        line = allowance.woken
+        queue = budget.woken_too_late
 
 
 def is_bulk_work_waiting() -> bool:
-    """Whether the last turn had too little room for the bulk work of controllers and their like."""
-    return _of_loop()[0].exhausted_iterations > 0
+    """Whether the general budget, which controllers use, ran out in the last iteration."""
+    return _current_budgets().general.exhausted_iterations > 0
 
 
 async def iterate_time_sliced(items: Iterable[T]) -> AsyncIterator[T]:
@@ -120,7 +148,7 @@ async def iterate_time_sliced(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 async def run_time_sliced(steps: Steps[T]) -> T:
-    """Runs a computation, calls `yield_if_due` wherever it yields, and returns its result."""
+    """Runs a generator to its end, calls `yield_if_due` wherever it yields, and returns its return value."""
     while True:
         try:
             next(steps)

@@ -1,4 +1,4 @@
-"""Waiting for several things at once, and for code that blocks."""
+"""Small asyncio helpers: wait for the first of several tasks, defer cancellation, and run blocking code."""
 
 import asyncio
 import threading
@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 async def first_of(*waits: Awaitable[object]) -> None:
-    """Waits for the first of several to end and cancels the others; raises what the first raised."""
+    """Waits until any of the awaitables finishes, and cancels the others. Raises its exception, if any."""
     tasks = [asyncio.ensure_future(wait) for wait in waits]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -24,7 +24,10 @@ async def first_of(*waits: Awaitable[object]) -> None:
 
 
 async def run_to_completion(work: Awaitable[T]) -> T:
-    """Awaits work that must not stop halfway, such as a clean-up. A cancelled caller waits for its end."""
+    """Awaits work that must not stop halfway, such as a clean-up.
+
+    If the caller is cancelled, it still waits for the work to finish, and then raises CancelledError.
+    """
     running = asyncio.ensure_future(work)
     try:
         return await asyncio.shield(running)
@@ -36,17 +39,20 @@ async def run_to_completion(work: Awaitable[T]) -> T:
         del running, work
 
 
-async def in_thread(change: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """As asyncio.to_thread, but a cancelled caller waits for the end: nothing changes after its clean-up."""
-    return await run_to_completion(asyncio.to_thread(change, *args, **kwargs))
+async def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Works like `asyncio.to_thread`, but a cancelled caller waits until the function has returned.
+
+    So the thread cannot change anything after the caller has cleaned up.
+    """
+    return await run_to_completion(asyncio.to_thread(function, *args, **kwargs))
 
 
 async def in_daemon_thread(call: Callable[[], T]) -> T:
-    """Runs blocking code in a daemon thread, since reading a pipe may never return."""
+    """Runs code that may block forever, such as reading a pipe, in a thread that does not delay the exit."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[T] = loop.create_future()
 
-    def settle(result: T | None, error: BaseException | None) -> None:
+    def set_outcome(result: T | None, error: BaseException | None) -> None:
         if answer.done():
             return
         if error is not None:
@@ -59,11 +65,11 @@ async def in_daemon_thread(call: Callable[[], T]) -> T:
         error = None
         try:
             result = call()
-        except BaseException as raised:  # noqa: BLE001 - raised where it is waited for
+        except BaseException as raised:  # noqa: BLE001 - the awaiting task raises it again
             error = raised
-        # The loop is closed if the command has ended.
+        # The event loop is already closed if the program is exiting.
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(settle, result, error)
+            loop.call_soon_threadsafe(set_outcome, result, error)
 
     threading.Thread(target=run, daemon=True).start()
     return await answer

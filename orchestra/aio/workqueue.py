@@ -1,4 +1,4 @@
-"""WorkQueue: the queue of a controller's keys. The model is client-go's workqueue.
+"""The queue of object keys that a controller has to reconcile. It is modeled on client-go's workqueue.
 
 A key is in the queue at most once, and is processed by one worker at a time. So many changes to an object
 while its key waits cause one reconciliation, and a change during the reconciliation causes one more.
@@ -14,28 +14,35 @@ from orchestra.aio.mailbox import MailboxClosed
 
 K = TypeVar("K", bound=Hashable)
 
-# While newer keys wait too, one in so many is taken from the backlog.
+# While both the backlog (see `WorkQueue.pause`) and newer keys wait, one key in this many comes from the
+# backlog.
 BACKLOG_EVERY = 4
 
 
 class WorkQueue(Generic[K]):
     """A queue of distinct keys, with delays and an exponential back-off for each key.
 
-    Bound: one entry for each distinct key. There is no other limit: dropping a key would lose work.
+    It holds one entry for each distinct key. There is no other limit, because dropping a key would lose work.
     """
 
     def __init__(
         self, *, retry_initial_ms: int = 5, retry_limit_ms: int = 60_000, rng: random.Random | None = None
     ) -> None:
+        # The keys that wait for a worker, oldest first, and the same keys as a set.
         self._ready: deque[K] = deque()
         self._queued: set[K] = set()
-        # The keys that were added during a pause, the newest last.
+        # An ordered set of the keys that were added during a pause, the newest last. None of them is in
+        # `_ready`.
         self._backlog: dict[K, None] = {}
         self._is_paused = False
+        # How many keys `get()` has returned.
         self._taken = 0
-        self._working: set[K] = set()
-        self._changed: set[K] = set()
+        # The keys between `get()` and `done()`, and the subset that was added again in that time.
+        self._processing: set[K] = set()
+        self._dirty: set[K] = set()
+        # The number of `retry()` calls for each key since `forget()`.
         self._failures: dict[K, int] = {}
+        # The pending `add_after()` of each key.
         self._timers: dict[K, asyncio.TimerHandle] = {}
         self._waiters: deque[asyncio.Future[None]] = deque()
         self._closed = False
@@ -47,10 +54,10 @@ class WorkQueue(Generic[K]):
         return len(self._ready) + len(self._backlog)
 
     def pause(self) -> None:
-        """Collects keys as a backlog until the next get(), because no worker runs yet.
+        """Collects added keys in a low-priority backlog until the next `get()`, while no worker runs.
 
-        The backlog is served newest first, and keys that are added later overtake it. Most of its keys need
-        no work, so it must not delay what does.
+        The backlog is served newest first, and keys that are added after the pause overtake it. Most keys in
+        the backlog need no work, so they must not delay the keys that do.
         """
         self._is_paused = True
 
@@ -60,8 +67,8 @@ class WorkQueue(Generic[K]):
             return
         if self._backlog:
             self._backlog.pop(key, None)
-        if key in self._working:
-            self._changed.add(key)
+        if key in self._processing:
+            self._dirty.add(key)
             return
         if self._is_paused:
             self._backlog[key] = None
@@ -71,7 +78,7 @@ class WorkQueue(Generic[K]):
         self._wake()
 
     def add_after(self, key: K, seconds: float) -> None:
-        """Enqueues the key after a delay. If it has several, the earliest counts."""
+        """Enqueues the key after a delay. If the key has several pending delays, only the earliest counts."""
         if self._closed:
             return
         if seconds <= 0:
@@ -84,16 +91,16 @@ class WorkQueue(Generic[K]):
             if timer.when() <= when:
                 return
             timer.cancel()
-        self._timers[key] = loop.call_at(when, self._due, key)
+        self._timers[key] = loop.call_at(when, self._on_timer, key)
 
-    def _due(self, key: K) -> None:
+    def _on_timer(self, key: K) -> None:
         self._timers.pop(key, None)
         self.add(key)
 
     def retry(self, key: K, limit_ms: int | None = None) -> float:
         """Enqueues the key after its back-off, which grows with each retry since forget().
 
-        `limit_ms` takes the place of the queue's own limit. Returns the delay. Units: seconds.
+        `limit_ms` overrides the queue's longest delay. Returns the chosen delay in seconds.
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
@@ -103,7 +110,7 @@ class WorkQueue(Generic[K]):
         return seconds
 
     def retries(self, key: K) -> int:
-        """How often the key was retried since forget()."""
+        """Returns how often the key was retried since `forget()`."""
         return self._failures.get(key, 0)
 
     def forget(self, key: K) -> None:
@@ -111,7 +118,10 @@ class WorkQueue(Generic[K]):
         self._failures.pop(key, None)
 
     async def get(self) -> K:
-        """The next key; call done() after processing it. Raises: MailboxClosed when the queue is closed."""
+        """Waits for the next key and returns it. Call `done()` after processing it.
+
+        Raises: MailboxClosed once the queue is closed.
+        """
         self._is_paused = False
         while not self._ready and not self._backlog:
             if self._closed:
@@ -121,27 +131,28 @@ class WorkQueue(Generic[K]):
             try:
                 await waiter
             except asyncio.CancelledError:
+                # If this task was woken before it was cancelled, pass the wake-up on to the next waiter.
                 if waiter.done() and not waiter.cancelled():
                     self._wake()
                 raise
         self._taken += 1
-        if self._backlog and not (self._ready and self._taken % BACKLOG_EVERY):
+        if self._backlog and (not self._ready or self._taken % BACKLOG_EVERY == 0):
             key = self._backlog.popitem()[0]
         else:
             key = self._ready.popleft()
             self._queued.discard(key)
-        self._working.add(key)
+        self._processing.add(key)
         return key
 
     def done(self, key: K) -> None:
         """Marks a key from get() as processed."""
-        self._working.discard(key)
-        if key in self._changed:
-            self._changed.discard(key)
+        self._processing.discard(key)
+        if key in self._dirty:
+            self._dirty.discard(key)
             self.add(key)
 
     def close(self) -> None:
-        """Drops all waiting keys and ends every get(). Safe to call twice."""
+        """Drops all waiting keys, and makes every `get()` raise MailboxClosed. Safe to call twice."""
         self._closed = True
         for timer in self._timers.values():
             timer.cancel()

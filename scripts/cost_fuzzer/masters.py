@@ -37,7 +37,7 @@ _PODS: Final = 20
 _IDLE_SHARE: Final = 0.15
 _LOOK_SECONDS: Final = 0.1
 _LOOKS_MAX: Final = 200
-_LONG_TURN: Final = "one turn of the event loop took long"
+_LONG_TURN: Final = "one iteration of the event loop took long"
 
 
 class Reading(NamedTuple):
