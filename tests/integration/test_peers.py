@@ -124,8 +124,8 @@ async def test_the_end_of_a_peer_is_told_and_its_return_too() -> None:
 async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytest.MonkeyPatch) -> None:
     # Keep-alive would tell too, three seconds later; here it waits for an answer longer than the test does.
     never = Keepalive(interval_ms=1000, timeout_ms=10 * DEADLINE_SECONDS * 1000, without_calls=True)
-    for module in ("peer_link", "peers_server"):
-        monkeypatch.setattr(f"orchestra.store.replication.{module}.PEER_KEEPALIVE", never)
+    for module in ("peer_link", "server"):
+        monkeypatch.setattr(f"orchestra.store.replication.network.{module}.PEER_KEEPALIVE", never)
     one = await End(1).open()
     body = (
         "import asyncio, sys\n"

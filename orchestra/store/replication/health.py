@@ -1,5 +1,10 @@
-"""The problems that a member may have: with its disk, or with following the leader."""
+"""What a member reports about itself: its status, its contact with the group, and its problems.
 
+The APIs read `Contact` to send callers to another master. `MemberStatus` is for etcd's API, and `Condition`
+for the list of members and the masters' health checks.
+"""
+
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
@@ -7,6 +12,12 @@ from orchestra.aio.rpc.status import is_from_orchestra
 from orchestra.base.errors import ApiError, PreconditionFailed
 from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.store.raft.model import Role
+
+# An ordinary change of leader is over by then.
+LEADERLESS_SECONDS: Final = 0.5
+# A read takes up to three round trips, and the leader may be far away.
+BEHIND_SECONDS: Final = 1.0
 
 DISK_FULL: Final = "DiskFull"
 DISK_HANGS: Final = "DiskHangs"
@@ -17,6 +28,62 @@ STARTING: Final = "Starting"
 OTHER_CLUSTER: Final = "OtherCluster"
 OTHER_MEMBER: Final = "OtherMember"
 UNREACHABLE: Final = "Unreachable"
+
+
+@dataclass(frozen=True, slots=True)
+class MemberStatus:
+    """The status of a member, as etcd's API reports it.
+
+    leader: 0 if unknown. cluster: the first 8 bytes of the cluster's id. raft_index: the last entry known to
+    be committed. errors: in etcd's words. state_bytes: about the size of the newest snapshot and the log
+    after it.
+    """
+
+    id: int
+    cluster: int
+    name: str
+    term: int
+    leader: int
+    role: Role
+    raft_index: int
+    applied_index: int
+    is_learner: bool
+    errors: Sequence[str]
+    state_bytes: int
+
+
+class Contact:
+    """Whether a member is in touch with its group, so that its callers need not look for another one.
+
+    Times are passed in, in seconds of one monotonic clock.
+    """
+
+    def __init__(self) -> None:
+        # Why this member cannot serve, for a caller; "" while it can.
+        self.problem = ""
+        # Each is called when a problem begins.
+        self.on_loss: list[Callable[[], None]] = []
+        self._leaderless_since: float | None = None
+
+    def update(self, now: float, *, has_leader: bool, behind_since: float | None) -> None:
+        """Takes the member's state. has_leader: it knows a leader, and has applied an entry of its term."""
+        if has_leader:
+            self._leaderless_since = None
+        elif self._leaderless_since is None:
+            self._leaderless_since = now
+        if self._leaderless_since is not None and now - self._leaderless_since >= LEADERLESS_SECONDS:
+            self.set_problem("no majority of masters answers this one, and it knows no leader")
+        elif behind_since is not None and now - behind_since >= BEHIND_SECONDS:
+            self.set_problem("this master does not keep up with the leader")
+        else:
+            self.problem = ""
+
+    def set_problem(self, problem: str) -> None:
+        """Sets `problem`, and tells the listeners if there was none before."""
+        before, self.problem = self.problem, problem
+        if problem and not before:
+            for listener in self.on_loss:
+                listener()
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,13 +2,14 @@
 
 A write is answered when a majority has stored it and this member has applied it. The driver moves entries:
 
-    persist → sync → send → apply → advance        (driver.py)
+    persist → sync → send → apply → advance        (raft_loop/driver.py)
 """
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from itertools import cycle
 from pathlib import Path
 from types import TracebackType
@@ -20,22 +21,26 @@ from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.local import LocalStore
-from orchestra.store.mvcc.machine import CommandResult
+from orchestra.store.mvcc.machine import CommandResult, Machine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
-from orchestra.store.raft.model import Entry, SnapshotMark
+from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
+from orchestra.store.raft.model import Configuration, Entry, SnapshotMark
 from orchestra.store.replication.contact import Contact
+from orchestra.store.replication.disk_pace import DiskPace
+from orchestra.store.replication.health import Condition, catching_up, slow_disk
 from orchestra.store.replication.leader.election import MemberElection
 from orchestra.store.replication.leader.reconfiguration import Reconfiguration
 from orchestra.store.replication.leader.service import LeaderService
 from orchestra.store.replication.links import Links
-from orchestra.store.replication.member_view import MemberView
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
     MemberInfo,
     MemberNotFound,
+    Membership,
     UnhealthyCluster,
+    decode,
     encode_member,
 )
 from orchestra.store.replication.network.messages import Ask
@@ -46,6 +51,7 @@ from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.status import MemberStatus
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.io_thread import IoThread, SystemIoThread
 from orchestra.store.replication.storage.member_files import MemberFiles
@@ -58,7 +64,13 @@ CLOSE_SECONDS = 1.0
 log = get_logger("cluster.member")
 
 
-class Member(MemberView):
+# A follower asks after each batch of writes.
+@lru_cache(16)
+def _name_in(configuration: Configuration, member: int) -> str:
+    return next((each.name for each in decode(configuration) if each.id == member), "")
+
+
+class Member:
     """A running member. `async with await Member.open(data_dir) as member: member.store`."""
 
     def __init__(
@@ -98,7 +110,7 @@ class Member(MemberView):
             directory.mark,
             self.store,
             self._requests.proposals,
-            lambda: self._role.housekeeping,
+            lambda: self._role.lessor(),  # noqa: PLW0108 - the role is set below
         )
         self._role = RoleTracker(
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
@@ -199,6 +211,111 @@ class Member(MemberView):
     async def failed(self) -> None:
         """Waits until the member fails. Raises: StorageError, MemberRemoved."""
         raise await asyncio.shield(self._tasks.failure)
+
+    # This member and its group.
+
+    @property
+    def machine(self) -> Machine:
+        """The store's state machine. Read only."""
+        return self._applier.machine
+
+    @property
+    def name(self) -> str:
+        """The name in the data directory."""
+        return self._files.directory.identity.name
+
+    @property
+    def member_id(self) -> str:
+        """16 hexadecimal digits. Never changes."""
+        return self._files.directory.identity.member_id
+
+    @property
+    def cluster_id(self) -> str:
+        """32 hexadecimal digits, the same for all members. Never changes."""
+        return self._files.directory.identity.cluster_id
+
+    @property
+    def disk_bytes_written(self) -> int:
+        """Since `open`."""
+        return self._files.disk.bytes_written
+
+    @property
+    def term(self) -> int:
+        """Raft's term."""
+        return self.core.term
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this is the only voting member."""
+        return self.core.configuration.all_voters == {self._id}
+
+    @property
+    def leader(self) -> int:
+        """The id of the leader, 0 if this member knows of none."""
+        return self.core.leader
+
+    @property
+    def leader_name(self) -> str:
+        """The name of the leader, "" if this member knows of none."""
+        leader = self.core.leader
+        if leader == self._id:
+            return self.name
+        return _name_in(self.core.configuration, leader)
+
+    @property
+    def leading_term(self) -> int:
+        """The term that this member leads, once it has applied all earlier entries; else 0."""
+        housekeeping = self._role.housekeeping
+        return housekeeping.term if housekeeping is not None else 0
+
+    def membership(self) -> Membership:
+        """The members of the cluster, as far as this member knows."""
+        return decode(self.core.configuration, committed=self.core.configuration_at(self.core.commit))
+
+    def active(self) -> Sequence[int] | None:
+        """The leader, and those it has heard from lately whose disks work; None on any other member."""
+        if self._role.housekeeping is None:
+            return None
+        return (self._id, *(each.node for each in self.core.progress() if each.active))
+
+    def condition(self) -> Condition | None:
+        """The problem of this member's disk, None if there is none."""
+        return self._driver.writer.condition()
+
+    @property
+    def disk_pace(self) -> DiskPace:
+        """How long the writes of the log take."""
+        return self._driver.writer.pace
+
+    def lagging(self) -> Mapping[int, Condition]:
+        """The active followers that have a slow disk or are far behind; empty unless this member leads."""
+        last = self.core.last_index
+        slow = self._driver.leadership.slow_disks
+        return {
+            each.node: slow_disk(slow[each.node]) if each.node in slow else catching_up(last - each.match)
+            for each in self.core.progress()
+            if each.active and (each.node in slow or last - each.match > CAUGHT_UP_ENTRIES)
+        }
+
+    def status(self) -> MemberStatus:
+        """The status that etcd's API reports."""
+        core = self.core
+        errors = [] if core.leader else ["etcdserver: no leader"]
+        if self._driver.writer.is_blocked:
+            errors.append("no space left on the disk of the log")
+        return MemberStatus(
+            id=self._id,
+            cluster=int(self.cluster_id[:16], 16),
+            name=self.name,
+            term=core.term,
+            leader=core.leader,
+            role=core.role,
+            raft_index=core.commit,
+            applied_index=self.machine.applied_index,
+            is_learner=self._id in core.configuration.learners,
+            errors=tuple(errors),
+            state_bytes=self._files.directory.snapshot_bytes + self.snapshots.log_bytes,
+        )
 
     # Requests to the leader.
 

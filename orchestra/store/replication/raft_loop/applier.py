@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command, Compact, LeaseRevoke, decode
 from orchestra.store.mvcc.errors import Refused
@@ -9,7 +10,6 @@ from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.persistence.errors import WrongIdentity
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
-from orchestra.store.replication.leader.housekeeping import Housekeeping
 from orchestra.store.replication.requests.proposals import STAMP_BYTES, Proposals, stamp_of
 
 # Entries applied without a pause, which takes a few milliseconds.
@@ -28,14 +28,15 @@ class Applier:
         mark: SnapshotMark,
         store: LocalStore,
         proposals: Proposals,
-        housekeeping: Callable[[], Housekeeping | None],
+        lessor: Callable[[], Lessor | None],
     ) -> None:
+        """Creates the applier. `lessor` returns None while this member does not lead."""
         self.machine = machine
         self.term = mark.term
         self._own = own
         self._store = store
         self._proposals = proposals
-        self._housekeeping = housekeeping
+        self._lessor = lessor
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Applies the first of the entries, as many as make one slice, and notifies watches.
@@ -71,10 +72,10 @@ class Applier:
                     proposal.failed(refusal)
                 continue
             if type(result) is Lease:
-                if (housekeeping := self._housekeeping()) is not None:
-                    housekeeping.lessor.granted(result)
-            elif type(command) is LeaseRevoke and (housekeeping := self._housekeeping()) is not None:
-                housekeeping.lessor.revoked(command.lease)
+                if (lessor := self._lessor()) is not None:
+                    lessor.granted(result)
+            elif type(command) is LeaseRevoke and (lessor := self._lessor()) is not None:
+                lessor.revoked(command.lease)
             if proposal is not None:
                 proposal.done(result)
         self._store.applied()
