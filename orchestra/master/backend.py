@@ -10,7 +10,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
-from orchestra.store.replication.contact import Contact
+from orchestra.store.replication.health import Contact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

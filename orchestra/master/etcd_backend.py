@@ -22,7 +22,7 @@ from orchestra.store.kv.etcd.presence import Presence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.errors import mapped
-from orchestra.store.replication.contact import Contact
+from orchestra.store.replication.health import Contact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

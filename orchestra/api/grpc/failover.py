@@ -14,7 +14,7 @@ from orchestra.aio.rpc.metadata import HAS_OTHERS
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import Unavailable
-from orchestra.store.replication.contact import Contact
+from orchestra.store.replication.health import Contact
 
 # These need no other master, and are how an operator learns what is wrong.
 _ALWAYS_SERVED: Final = ("/orchestra.api.v1.Cluster/Version", "/orchestra.api.v1.Cluster/Members")

@@ -23,7 +23,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import Leader
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import ObjectStore
-from orchestra.store.replication.contact import Contact
+from orchestra.store.replication.health import Contact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

@@ -27,13 +27,11 @@ from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
 from orchestra.store.raft.model import Configuration, Entry, SnapshotMark
-from orchestra.store.replication.contact import Contact
-from orchestra.store.replication.disk_pace import DiskPace
-from orchestra.store.replication.health import Condition, catching_up, slow_disk
+from orchestra.store.replication.health import Condition, Contact, MemberStatus, catching_up, slow_disk
 from orchestra.store.replication.leader.election import MemberElection
+from orchestra.store.replication.leader.housekeeping import RoleTracker
 from orchestra.store.replication.leader.reconfiguration import Reconfiguration
 from orchestra.store.replication.leader.service import LeaderService
-from orchestra.store.replication.links import Links
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
     MemberInfo,
@@ -44,14 +42,13 @@ from orchestra.store.replication.membership import (
     encode_member,
 )
 from orchestra.store.replication.network.messages import Ask
-from orchestra.store.replication.network.transport import NoTransport, Transport
+from orchestra.store.replication.network.transport import Links, NoTransport, Transport
 from orchestra.store.replication.raft_loop.applier import Applier
 from orchestra.store.replication.raft_loop.driver import Driver, MemberRemoved
+from orchestra.store.replication.raft_loop.log_writer import DiskPace
 from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
-from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.settings import MemberSettings
-from orchestra.store.replication.status import MemberStatus
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.io_thread import IoThread, SystemIoThread
 from orchestra.store.replication.storage.member_files import MemberFiles

@@ -9,10 +9,9 @@ from orchestra.store.kv.watch_hub import HistoryWatch, WatchHub
 from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.persistence.wal import Wal
-from orchestra.store.replication.leader.housekeeping import Housekeeping
+from orchestra.store.replication.leader.housekeeping import Housekeeping, RoleTracker
 from orchestra.store.replication.leader.service import LeaderService
 from orchestra.store.replication.requests import proposals
-from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.storage import datadir, recovery
 from orchestra.store.replication.storage.journal import _Replay
 from tests.simulation.group.planting import Patches, mutant

@@ -39,10 +39,9 @@ from orchestra.store.persistence.snapshots import (
     read_header,
 )
 from orchestra.store.raft.model import SnapshotMark
-from orchestra.store.replication.journal_records import encode_header
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import RESTORING, SNAPSHOTS, WAL, identity_of, read_machine
-from orchestra.store.replication.storage.journal import Journal
+from orchestra.store.replication.storage.journal import Journal, encode_header
 
 _REMEDY = "Save another one, or use an older one."
 # `etcdctl snapshot save` pads a backup with zeros to whole pages, and appends the SHA-256.

@@ -17,9 +17,6 @@ from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, Ready, Role, SnapshotMark
-from orchestra.store.replication.forwarding import Forwarding
-from orchestra.store.replication.incoming import IncomingSnapshot
-from orchestra.store.replication.links import Links
 from orchestra.store.replication.network.messages import (
     Answer,
     Ask,
@@ -30,14 +27,16 @@ from orchestra.store.replication.network.messages import (
     Propose,
     ProposeRefused,
 )
+from orchestra.store.replication.network.transport import Links
 from orchestra.store.replication.raft_loop.applier import SLICE_ENTRIES, Applier
 from orchestra.store.replication.raft_loop.leader_transfer import Leadership
 from orchestra.store.replication.raft_loop.log_writer import LogWriter
+from orchestra.store.replication.raft_loop.snapshots import IncomingSnapshot, Trimming
+from orchestra.store.replication.requests.proposals import Forwarding
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 from orchestra.store.replication.storage.io_thread import IoThread
-from orchestra.store.replication.trimming import Trimming
 
 INBOX_MAX = 16384
 # The loop just waits for a write that ends sooner: what arrives meanwhile then shares the next one.

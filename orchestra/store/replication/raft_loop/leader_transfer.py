@@ -18,8 +18,8 @@ from orchestra.base.log import get_logger
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotCaughtUp
 from orchestra.store.raft.model import NO_NODE, Role
-from orchestra.store.replication.links import Links
 from orchestra.store.replication.network.messages import Echo, Probe
+from orchestra.store.replication.network.transport import Links
 from orchestra.store.replication.raft_loop.log_writer import LogWriter
 
 PROBE_SECONDS: Final = 1.0

@@ -37,9 +37,8 @@ from orchestra.store.persistence.identity import NAME, Identity, load_identity, 
 from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
 from orchestra.store.raft.encoding import decode_mark, encode_mark
 from orchestra.store.raft.model import Entry, HardState, SnapshotMark
-from orchestra.store.replication.journal_records import decode_header, encode_header
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
-from orchestra.store.replication.storage.journal import Journal
+from orchestra.store.replication.storage.journal import Journal, decode_header, encode_header
 
 WAL = "wal"
 SNAPSHOTS = "snapshots"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.store.replication.confirmation import SHARED_NS, Confirmation
+from orchestra.store.replication.leader.housekeeping import SHARED_NS, Confirmation
 from tests.unit.store.replication.group import Group, id_of
 from tests.waiting import until
 

@@ -1,12 +1,12 @@
 """Leadership moves to the member with the lowest latency, and rarely."""
 
-from orchestra.store.replication.leader_placement import (
+from orchestra.store.replication.network.messages import Echo, Probe
+from orchestra.store.replication.raft_loop.leader_transfer import (
     HIGH_SECONDS,
     REST_SECONDS,
     SAMPLES,
     LeaderPlacement,
 )
-from orchestra.store.replication.network.messages import Echo, Probe
 
 VOTERS = frozenset({1, 2, 3})
 

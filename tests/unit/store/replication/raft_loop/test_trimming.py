@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.store.raft.model import Entry, EntryKind
+from orchestra.store.replication.raft_loop.snapshots import Trimming
 from orchestra.store.replication.settings import MemberSettings
-from orchestra.store.replication.trimming import Trimming
 
 SETTINGS = MemberSettings(
     snapshot_catch_up_entries=8, snapshot_catch_up_bytes=8000, snapshot_catch_up_bytes_max=20_000

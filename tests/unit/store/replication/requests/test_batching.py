@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.store.replication.batching import Batching
+from orchestra.store.replication.requests.replicated_log import Batching
 
 
 class Woken:

@@ -15,8 +15,7 @@ from orchestra.store.persistence.records import HEADER_BYTES, RecordReader, enco
 from orchestra.store.persistence.wal import HEAD
 from orchestra.store.raft.encoding import encode_entry, encode_hard_state, encode_mark
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
-from orchestra.store.replication.journal_records import ENTRY, HARD_STATE, INSTALLED
-from orchestra.store.replication.storage.journal import Journal
+from orchestra.store.replication.storage.journal import ENTRY, HARD_STATE, INSTALLED, Journal
 from tests.unit.store.persistence.disks import FaultyDisk
 
 OURS = Identity("11" * 16, "22" * 8, "m1")
