@@ -1,6 +1,10 @@
 """A whole master: opens the store, serves the APIs, and runs the control plane while it leads.
 
-Knows how the parts are put together, and the order in which they start and stop. A part's logic belongs in
-its own package, where tests run it without a process. Settings come from the caller, such as the command
-line.
+This package puts the components together, and starts and stops them in the right order. A component's logic
+belongs in its own package, where tests run it without a process. Settings come from the caller, such as the
+command line.
+
+Start with `run`. It opens a store `backend` (`embedded_backend` or `etcd_backend`) and assembles the API
+server. `splitting` then either loads `leader/` to run the `control_plane` in the same process, or starts
+further `processes/`.
 """

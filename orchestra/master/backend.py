@@ -1,4 +1,4 @@
-"""The store of a master, with what depends on its kind: the masters' own (embedded.py) or etcd (etcd.py)."""
+"""The interface to a master's store, which `embedded_backend.py` and `etcd_backend.py` implement."""
 
 from typing import TYPE_CHECKING, Protocol
 

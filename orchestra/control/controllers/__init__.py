@@ -1,8 +1,12 @@
 """The controllers of the leading master, as in kube-controller-manager.
 
-Each one implements `contract.Reconciler` in a module of its own, decides in a pure function in `plans`, and
-is registered in `group`. `runner` takes keys from its queue and retries failures. `writes` lets it
-wait until the caches show its own writes. `workloads` has the parts of controllers that own pods.
+`manager` creates and starts all controllers. `framework` has the `Reconciler` interface that each one
+implements, and the runner that calls it. The other packages group the controllers by subject.
 
-Controllers know the store, its caches and the connections of agents (`liveness`), and no gRPC.
+A controller reads from the informers' caches, decides with a pure function, and writes the result. These
+functions are in a package or module named `plans` beside the controller. They use no store, queue, clock or
+randomness, so that table-driven tests can cover them and the simulation can replay them. An import contract
+enforces this for every `plans` here.
+
+Controllers know the store, its caches and the state of the agents' connections, but nothing of gRPC.
 """

@@ -1,6 +1,7 @@
-"""The leader's side of routes: from Ingresses and the Gateway API's objects to the nodes' proxies.
+"""The leader's side of HTTP routing: from Ingresses and the Gateway API's objects to the nodes' proxies.
 
-`waking` loads the rest when the first such object exists. Each part (a subpackage) puts what its objects ask
-for into the `table`, which merges it into the pieces of `routes_v1.proto`. `edge.Edge` sends the changed
-pieces to the nodes of `proxies`, and is all that a part needs.
+`loader` imports each subpackage when the cluster first has an object for it, and runs its `controllers`
+module. The controllers put the routes that their objects ask for into the `route_table`, which merges them
+into the messages of `routes_v1.proto`. `context.Edge` holds what the subpackages share, and sends the changed
+messages to the nodes that `proxies` lists.
 """

@@ -1,5 +1,8 @@
-"""Nodes by demand: tells the owner's program which nodes to add and which to remove.
+"""Adds nodes for pending pods and removes unneeded ones. See docs/nodes-by-demand.md.
 
-`plan.py` decides without I/O, by the scheduler's own filters, and `keeper.py` carries that out. A master
-imports this package only if it has the flag --node-provider.
+`plan` decides without I/O, using `scale_up`, `scale_down` and the scheduler's own filters. `controller`
+carries out the plan, and calls the user's `provider` program to create and delete machines. `state` is what
+it keeps in the store for the next leader.
+
+A master runs the autoscaler only if it has the flag --node-provider.
 """

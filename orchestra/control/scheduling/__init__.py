@@ -1,5 +1,13 @@
-"""The scheduler: chooses a node for each pod.
+"""The scheduler, which chooses a node for each pod. See docs/scheduling.md.
 
-`Scheduler` keeps a `ClusterView` and a `SchedulingQueue` current, lets a `Cycle` choose nodes by the
-`plugins`, and binds pods. All but `scheduler` is pure: no I/O, and time is an argument.
+`scheduler` takes pods from the queue in its `cache`, runs the scheduling cycle, and has `binding` write the
+result. `preemptor` evicts pods of a lower priority, and `rebalancer` evicts pods that would be placed better.
+These modules use informers and the store.
+
+The subpackages are pure, so the command line and the node autoscaler run them on a copy of the cluster:
+
+    advice/      explains why a pod is not scheduled, and what would help
+    algorithm/   the scheduling cycle, preemption, rebalancing and the queue
+    plugins/     filters and scores
+    model/       pods and nodes in the form that the scheduler decides on
 """

@@ -39,7 +39,7 @@ _OFF_SECONDS: Final = 10.0
 
 
 class Rebalancer:
-    """Carries out the moves that `balance.py` finds, one at a time.
+    """Carries out the moves that `algorithm/rebalancing.py` finds, one at a time.
 
     `interval_seconds` returns the present setting of the time between moves. 0 turns moves off.
     """

@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Assembles what a master runs while it leads: the control plane, node maintenance and the Insight service.
+
+`assembly` is the entry point. It imports most of `orchestra.control`, so `master/splitting.py` loads it in a
+thread once the API is listening. `node_autoscaler` is loaded only with the flag --node-provider.
+"""

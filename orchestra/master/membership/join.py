@@ -1,6 +1,6 @@
 """Adds a new master to a running cluster, for `orchestra master --join`.
 
-`joining.bootstrap_of` imports this module only for that flag, because it needs the whole client.
+`bootstrap.bootstrap_of` imports this module only for that flag, because it needs the whole client.
 """
 
 import asyncio

@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Adds nodes to the cluster when their agents connect.
+
+An agent waits in the `registration_queue`, `registration` checks it and writes its Node object, and
+`pod_cidrs` allocates the node's ranges of pod addresses.
+"""

@@ -1,1 +1,6 @@
-"""TODO: say what this package is for."""
+"""Handles what agents report: the status of their node, pods and volumes, their events, and their images.
+
+`node_status`, `pods`, `volumes` and `events` write reports to the API. `pod_status` and `volume_recovery` are
+pure functions that decide how a report changes the stored object. `node_clock` corrects the times in reports,
+and `image_peers` keeps its table in memory only.
+"""

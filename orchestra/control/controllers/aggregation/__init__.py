@@ -1,5 +1,6 @@
-"""What the leader does for APIServices.
+"""The controllers of APIServices, and the leader's client for aggregated API servers.
 
-`availability.py` checks their servers and `local.py` keeps those of the masters' own groups. `apis.py` knows
-the servers' kinds, and `client.py` deletes their objects for the garbage collector and with namespaces.
+`availability` checks the servers, and `plans` decides their condition Available. `local` keeps the
+APIServices of the masters' own groups. `apis` tracks the kinds that the servers offer. The garbage collector,
+the namespace controller and autoscalers reach their objects through `client`.
 """

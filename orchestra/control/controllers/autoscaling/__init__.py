@@ -1,5 +1,5 @@
-"""The controller of HorizontalPodAutoscalers. `starting` loads the rest with the cluster's first autoscaler.
+"""The controller of HorizontalPodAutoscalers. `loader` imports the rest with the cluster's first autoscaler.
 
-`plans/autoscaling` decides. `targets` reads and writes scales, `selections` finds the pods, and `adapters`
-asks for custom and external metrics.
+`reconciler` gathers the inputs and `plans` decides. `targets` reads and writes scales, and `adapters` polls
+custom and external metrics.
 """

@@ -1,4 +1,4 @@
-"""The node lifecycle controller: the conditions and taints of nodes. `evictions.py` evicts their pods.
+"""The node lifecycle controller: the conditions and taints of nodes. `taint_eviction` evicts pods.
 
 It acts as soon as the connection of an agent closes. It writes a Node only when something about it changes.
 """

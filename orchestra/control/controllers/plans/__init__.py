@@ -1,4 +1,4 @@
-"""The decisions of the controllers, as pure functions: observed objects and the time in, a plan out.
+"""Pure helpers that the plans and controllers of several subjects share.
 
-They use no store, cache, queue or clock, so that tables can test them and the simulation can replay them.
+The plan of a single controller is beside that controller, for example in `workloads/plans`.
 """

@@ -1,5 +1,8 @@
-"""Puts unused workloads to sleep and wakes them. docs/scale-to-zero.md describes the steps.
+"""Scales unused workloads to zero, and back up when a connection arrives. See docs/scale-to-zero.md.
 
-`sleepers.py` knows which workloads may sleep, `controller.py` carries out what `plans/sleep.py` decides, and
-`surveys.py` asks the nodes. Only the first is loaded before the cluster has such a workload.
+`controller` carries out what `plans` decides, and `idle_surveys` asks the nodes how long Services have been
+unused. These three are imported only when the cluster has a workload that may sleep. `service_use` receives
+the reports of use.
+
+The index of such workloads is `network/sleeping_workloads.py`, because the EndpointSlice controller needs it.
 """

@@ -1,8 +1,9 @@
-"""Parts of controllers that own pods, or objects that own pods.
+"""The controllers of Deployments, ReplicaSets, ReplicationControllers, StatefulSets and DaemonSets.
 
-`Dependents` finds the objects of an owner, and adopts and releases them. `PodControl` carries out what a plan
-says about pods. `PodBackoff` delays the replacement of pods that end soon after their creation.
+They share some parts with each other and with the Job controller. `dependents` finds the objects of an owner,
+and adopts and releases them. `pod_control` creates and deletes pods as a plan says. `backoff` delays the
+replacement of pods that end soon after their creation. `controller_revisions` keeps the history of templates.
 
-A workload controller observes with these parts, decides in a pure function in `plans`, and acts with these
-parts. `replicas.py` is the example to start from.
+A controller observes with these parts, decides with a function in `plans`, and acts with these parts.
+`replica_sets` is the example to start from.
 """

@@ -1,6 +1,7 @@
-"""Certificates for the Ingresses and Gateways that ask for them, as ordinary TLS Secrets.
+"""Issues certificates for the Ingresses and Gateways that ask for them, as ordinary TLS Secrets.
 
-`askers` follows the objects, and `wishes` reads them. `keeper` keeps each Secret: from the cluster's
-`authority`, or through an order (`ordering`) at an ACME authority when `plan` says that one is due and
-`limits` allow it. The `ledger` stores what those two need, and `standings` tells the users.
+`requesters` indexes those objects, and `desired_certificates` reads what each one asks for. `issuer` keeps a
+certificate in each Secret. It signs one with the cluster's own CA (`ca_secrets`), or orders one from an ACME
+server (`acme_orders`) when `plan` finds it due and the `rate_limits` allow it. `acme_state` stores the
+progress for the next leader, and `status` reports it to users.
 """

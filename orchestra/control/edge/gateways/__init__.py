@@ -1,5 +1,5 @@
 """Serves the Gateway API's standard channel.
 
-The pure `plans` turn the objects into routes and statuses. `part` feeds them from the store, and `writing`
-writes the statuses and each Gateway's Service.
+The functions in `plans` turn the objects into routes and statuses without I/O. `controllers` feeds them from
+the store, and `status_writer` writes the statuses and each Gateway's Service.
 """

@@ -1,6 +1,6 @@
 """Keeps a deleted namespace's history, and a deleted object's values, out of the history's answers.
 
-The history knows objects by name, and a name can pass to another tenant. So `answers.py` compares each mark
+The history knows objects by name, and a name can pass to another tenant. So `queries.py` compares each mark
 and each series with the creation of the namespace or the object that has the name now. That needs no purge,
 which a master could miss, and it covers the marks that reach the leader after the deletion.
 """

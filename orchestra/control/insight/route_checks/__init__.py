@@ -1,7 +1,7 @@
-"""The diagnosis of sites: whether a request gets from a host name through a Service to a listening pod.
+"""Checks whether a request gets from a host name through a Service to a listening pod.
 
-`entries` checks Ingresses, Gateways and routes, and `services` checks a Service's ports. Both return
+`entry_points` checks Ingresses, Gateways and routes, and `services` checks a Service's ports. Both return
 `observations`. `monitor` runs them over the whole cluster for the overview, from which `orchestra doctor`
 takes its findings. `control/insight/why` runs them for one object or URL, for the dashboard's "Why?" and
-for `orchestra why`. The leader loads this package when somebody first asks.
+for `orchestra why`. The leader imports this package with the first such request.
 """

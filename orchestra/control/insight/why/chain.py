@@ -1,6 +1,7 @@
 """Follows an object that is not as wanted down to the causes, through the leader's caches.
 
-This part of the chain covers workloads, pods, nodes and claims. `sites.py` extends it to routes and Services.
+This part of the chain covers workloads, pods, nodes and claims. `route_chain.py` extends it to routes and
+Services.
 """
 
 from collections import Counter, defaultdict

@@ -1,1 +1,7 @@
-"""TODO: say what this package is for."""
+"""The scheduler's in-memory model of the cluster. Pure.
+
+`cluster_view` holds the `nodes` and the pods that are placed on them. A pod is reduced to its `pod_shape`:
+the fields that affect scheduling, including its `placement_rules`. `topology_counts` counts matching pods for
+affinity and topology spread. Sets of nodes are bitmasks (`node_sets`), so that a decision need not visit each
+node.
+"""

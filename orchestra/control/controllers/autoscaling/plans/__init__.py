@@ -1,5 +1,6 @@
-"""What a HorizontalPodAutoscaler decides, by the algorithm of Kubernetes' pkg/controller/podautoscaler.
+"""The decisions of a HorizontalPodAutoscaler, by the algorithm of Kubernetes' podautoscaler. Pure.
 
-`proposals` turns each metric into a number of replicas, `pacing` applies the behavior to the highest one,
-and `decision` joins both and fills the `report`. `history` is what one decision leaves for the next.
+`replica_calculator` turns each metric into a number of replicas, and `behavior` applies `spec.behavior` to
+the highest one. `decision` combines both and fills the `status`. `history` is the state that is kept between
+decisions.
 """

@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""The decisions of the Job and CronJob controllers. Pure.
+
+`jobs` plans a Job's next step with the help of `job_pods`, `job_counts` and `job_outcomes`. `cron_jobs`
+decides which scheduled run is due.
+"""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The decisions of the garbage collectors and of the namespace controller: what to delete next. Pure."""

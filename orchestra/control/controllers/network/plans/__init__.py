@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The decisions of the network controllers: endpoints, topology hints and load balancer addresses. Pure."""

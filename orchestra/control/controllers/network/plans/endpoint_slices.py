@@ -47,7 +47,7 @@ class EndpointsObserved:
     cut_off: Container[str] = ()
     # If it is set, the slices are right but for the pods with these uids, and `pods` has only those.
     changed: Container[str] | None = None
-    # For a Service that `balances_zones`, which is always planned as a whole: `topology.cpu_by_zone`.
+    # For a Service that `balances_zones`, which is always planned as a whole: `topology_hints.cpu_by_zone`.
     zone_cpus: Mapping[str, int] | None = None
 
 

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The decisions of the node controllers: conditions, taints, evictions and the steps of a reboot. Pure."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The decisions of the policy controllers. Pure."""

@@ -1,1 +1,4 @@
-"""TODO: say what this package is for."""
+"""The decisions of the workload controllers: which pods and ReplicaSets to change, and the status. Pure.
+
+`deployments`, `replica_sets`, `stateful_sets` and `daemon_sets` each have the `plan` function for one kind.
+"""

@@ -1,4 +1,4 @@
-"""The plan of a DaemonSet for one node. `daemon_rollouts` sums the plans of all nodes.
+"""The plan of a DaemonSet for one node. `daemon_set_rollouts` sums the plans of all nodes.
 
 Source: Kubernetes' pkg/controller/daemon. Unlike there, a node that is not ready gets no pod whatever the
 template tolerates, so that a dead machine does not hold up later updates.

@@ -1,4 +1,4 @@
-"""From the Gateway API's objects to the table of routes and to statuses, without I/O.
+"""Translates the Gateway API's objects into routes and statuses, without I/O.
 
-`planner` remembers what each plan has read through `facts`, and repeats only the plans that a change affects.
+`planner` records what each plan has read through `inputs`, and repeats only the plans that a change affects.
 """

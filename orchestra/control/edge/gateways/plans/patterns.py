@@ -1,6 +1,7 @@
 """Compiles the regular expressions of a Gateway API route before it is planned.
 
-The planner runs on the event loop, and one pattern can take seconds. `part.py` calls this in a thread first.
+The planner runs on the event loop, and one pattern can take seconds. `controllers.py` calls this in a thread
+first.
 """
 
 from collections.abc import Iterator
