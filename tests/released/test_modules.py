@@ -65,6 +65,20 @@ def test_a_new_process_imports_and_runs_modules_by_their_old_paths() -> None:
     assert subprocess.run(command, input=asked, capture_output=True, text=True, check=True).stdout == "{}"
 
 
+@pytest.mark.parametrize(
+    "program", ["identity.join", "images.puller", "rootless.keeper", "volumes.copier", "volumes.copier.pause"]
+)
+def test_an_old_agent_can_start_its_programs_after_an_upgrade(program: str) -> None:
+    # Without its arguments and input, each program fails in its own first lines, before it changes anything.
+    command = [sys.executable, "-P", "-m", f"orchestra_agent.{program}"]
+    errors = subprocess.run(command, input="", capture_output=True, text=True, check=False, timeout=60).stderr
+    current = f"orchestra_agent.{program}"
+    current = current if is_in_the_tree(current) else new_path(current)
+    assert str(ROOT / "agents" / current.replace(".", "/")) in errors
+    assert "ImportError" not in errors
+    assert "ModuleNotFoundError" not in errors
+
+
 def test_orchestra_itself_uses_no_old_path() -> None:
     sources = [*ROOT.glob("orchestra/**/*.py"), *ROOT.glob("agents/**/*.py"), *ROOT.glob("scripts/**/*.py")]
     lines = (line.split() for source in sources for line in source.read_text().splitlines())

@@ -1,1 +1,4 @@
-"""TODO: say what this package is for."""
+"""Simulated agents for benchmarks of the control plane. They have real sessions, but run no containers.
+
+A real agent never imports this package.
+"""

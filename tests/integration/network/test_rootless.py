@@ -184,7 +184,7 @@ def laptop(tmp_path_factory: pytest.TempPathFactory, hub: images.Registry) -> It
         yield found
     (data,) = found.folder.glob("orchestra-up-*")
     assert f"{data} stays, because volumes have data: delete it with `unshare" in found.said
-    helpers = ("slirp4netns", "rootless.keeper", "haproxy.cfg")
+    helpers = ("slirp4netns", "rootless.namespace_holder", "haproxy.cfg")
     until(lambda: [pid for each in helpers for pid in processes(each)], lambda left: not left)
 
 
@@ -379,7 +379,7 @@ def test_port_forward(laptop: Laptop) -> None:
 def test_pods_outlive_agents_and_the_processes_of_their_network(laptop: Laptop, local_port: int) -> None:
     before = {name: laptop.pods()[name]["containerStatuses"][0]["containerID"] for name in ("web-1", "web-2")}
     script = f"timeout 2 wget -qO- http://web && timeout 2 wget -qO- http://{OUTSIDE}:{local_port}"
-    for words in (("agent --name", "--with-parent"), ("slirp4netns",), ("rootless.keeper",)):
+    for words in (("agent --name", "--with-parent"), ("slirp4netns",), ("rootless.namespace_holder",)):
         victims = processes(*words)
         assert victims
         for pid in victims:

@@ -1,1 +1,1 @@
-"""Who this node is to the masters: its key and certificate, and the tokens of its pods."""
+"""The node's key and certificate: joins a cluster, renews the certificate, and dials masters with it."""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The address ranges and device names of the pod network, and the allocation of pods' addresses. Pure."""

@@ -1,1 +1,4 @@
-"""Thin access to the kernel: netlink and network namespaces. It knows nothing of pods or Services."""
+"""Network namespaces and sockets. This package knows nothing of Services.
+
+Netlink is in `orchestra.linux`, because masters use it too.
+"""

@@ -1,6 +1,6 @@
 """Answers the HTTP health checks of load balancers, with one response on each connection.
 
-It serves the Services' health check node ports (`health.py`) and the node's own (`node_health.py`).
+It serves the Services' health check node ports (`service_health.py`) and the node's own (`node_health.py`).
 """
 
 import asyncio

@@ -33,7 +33,7 @@ Ports = Callable[[Layout], Mapping[Frontend, Target]]
 
 
 class Holding(Protocol):
-    """Holds the packets for sleeping Services. network/scale_to_zero/packet_holder.py has the implementation."""
+    """Holds the packets for sleeping Services. `scale_to_zero/packet_holder.py` implements it."""
 
     async def attach(self, rules: Ruleset) -> None:
         """The tables have got their chains for that, and need a queue."""

@@ -1,1 +1,4 @@
-"""Enforces NetworkPolicies in nftables. The agent imports it when its node gets the first policy."""
+"""Enforces NetworkPolicies in nftables.
+
+`loader.py` imports the rest when the node gets its first policy.
+"""

@@ -111,7 +111,8 @@ class PeerRoutes:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
         Without `ways` it keeps those of the previous agent. `serves_host` says that this node serves the
-        machine's own connections to cluster IPs (see host_claim.py). The call blocks. Raises: OSError.
+        machine's own connections to cluster IPs (see host_route_owner.py). The call blocks.
+        Raises: OSError.
         """
         links = {link.number: link for link in found.links.values()}
         metric = layout.names.metric

@@ -1,1 +1,5 @@
-"""This node's part of Services, as kube-proxy has it: node ports and their endpoints. Also hostPorts."""
+"""The cluster's Services and EndpointSlices as this node knows them, and the endpoints of each port.
+
+`catalog.py` is the node's one copy of them. The packages `netfilter`, `userspace_proxy`, `dns`,
+`load_balancer` and `ingress` all work from it.
+"""

@@ -1,4 +1,5 @@
-"""Pure decisions about pods: state machine, status, checkpoints, environment variables, limits.
+"""The state machine of a pod and its containers, with its status and its checkpoints. Pure.
 
-Must not do I/O or read a clock: time comes in with events, and everything to do goes out as instructions.
+Start at `machine.py`. Everything that happens comes in as an event (`events.py`), including the time.
+Everything to do goes out as an instruction (`instructions.py`), which the pod's worker carries out.
 """

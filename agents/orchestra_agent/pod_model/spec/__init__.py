@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Interprets a pod's manifest for this node. Pure.
+
+These modules compute environment variables, resource limits, security settings and the files in /etc, and
+decide whether the node can admit the pod.
+"""

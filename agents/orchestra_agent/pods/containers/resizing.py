@@ -1,7 +1,7 @@
 """In-place resize: changes the limits of a pod's control groups, and restarts containers that ask for it.
 
 Each pod's worker has one `Resizing`. It calls `sync` when the manifest changes or a container starts or ends,
-and `before_start` before each start of a container. The decisions are in `life.resize`.
+and `before_start` before each start of a container. The decisions are in `pod_model/lifecycle/resize.py`.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a CPU quota of a pod that is below
 that of one of its containers. So the pod's limits are raised first, then those of the running containers

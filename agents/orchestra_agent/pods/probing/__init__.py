@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Runs the probes and lifecycle hooks of containers.
+
+`probes.py` schedules the probes, and `handlers.py` runs a single probe or hook. The pod's state machine
+counts the results and applies the thresholds.
+"""

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Opens and closes a pod's sandbox: the namespaces, addresses and ports that its containers share."""

@@ -1,6 +1,6 @@
 """Serves `nodes/NAME/proxy/logs/`: the files and directories in the node's log folder.
 
-`streams.server` calls `send_node_log` for each NodeLogRequest. Pods may write to that folder, for example
+`dispatcher.py` calls `send_node_log` for each NodeLogRequest. Pods may write to that folder, for example
 log shippers that mount it. So a symbolic link is followed only if it leads to a place in the folder, as those
 in `containers/` do. The kubelet follows every link.
 """

@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""Operations on the files in a volume, which the pod's containers may change at the same time."""

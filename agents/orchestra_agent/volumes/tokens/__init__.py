@@ -1,1 +1,1 @@
-"""TODO: say what this package is for."""
+"""The ServiceAccount tokens of pods: fetches them from a master, writes their files, and renews them."""

@@ -1,1 +1,4 @@
-"""Configures HAProxy by the model of routes. `wanted.py` says what to serve, and `proxy.py` applies it."""
+"""Configures HAProxy for the node's routes.
+
+`desired.py` describes what to serve, and `proxy.py` applies it.
+"""

@@ -223,7 +223,7 @@ def _lookup(front: str, level: int) -> str:
 
 
 def _released() -> Iterator[str]:
-    """The frontend to which the agent hands the requests back that it has held. `holder.py` explains it."""
+    """The frontend to which the agent hands back the requests that it has held. See `request_holder.py`."""
     name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"
     yield f"frontend {RELEASED}\n" + section(
         [
