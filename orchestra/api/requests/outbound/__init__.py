@@ -1,7 +1,7 @@
 """A master's own calls to webhooks and aggregated servers, by URL or by Service.
 
-`places.py` finds where a Service leads, `lines.py` connects there, `links.py` speaks TLS and HTTP/1.1, and
-`pools.py` keeps the connections. They load with the first call.
+`resolver.py` finds where a Service leads, `dialer.py` connects there, `http_connection.py` speaks TLS and
+HTTP/1.1, and `pools.py` keeps the connections. They load with the first call.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -1,5 +1,5 @@
 """Aggregation: the parts of the REST API that other servers answer, as APIServices say.
 
 `services.py` knows the APIServices, `proxy.py` passes requests on, `documents.py` fetches what each
-server says of itself, and `listing.py` puts that into discovery.
+server says of itself, and `discovery.py` puts that into discovery.
 """

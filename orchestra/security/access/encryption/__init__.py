@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Encryption at rest, for Secrets and the resources of `orchestra cluster encrypt`.
+
+`encrypted_store.py` wraps the key-value store below the `ObjectStore`, and `encrypted_resources.py` knows
+which keys it has to encrypt.
+"""

@@ -1,1 +1,5 @@
-"""TODO: say what this package is for."""
+"""Allocates the cluster IPs and the node ports of Services.
+
+The admission plugin `ServiceAddresses` calls both allocators. They write nothing themselves: they return
+reservations, which become part of the transaction that stores the Service.
+"""
