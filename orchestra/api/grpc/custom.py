@@ -24,8 +24,8 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import custom
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
+from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.verbs.patching import parse_patch
-from orchestra.store.objects.writes.operations import run
 
 # Protobuf's parsers refuse more than 100 levels of messages, and a level of a Struct takes three.
 _STRUCT_LEVELS_MAX: Final = 25

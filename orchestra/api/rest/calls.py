@@ -1,27 +1,39 @@
-"""A route of the REST API, and one request as the route's handler sees it."""
+"""A route of the REST API, and one request as the route's handler sees it.
 
+`Call` reads and decodes the request's body, and sends the response. `Bodies` bounds the memory that the
+bodies of all requests take together.
+"""
+
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from orchestra.aio.long_work import compute_in_thread
+from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
 from orchestra.aio.rpc.web import Headers, Reply, Request
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.rest import formats
-from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
 from orchestra.api.rest.formats import Format, Type
 from orchestra.api.rest.request_info import Target
 from orchestra.api.rest.status import invalid_options
-from orchestra.base.errors import BadRequest
+from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
+from orchestra.base.offloading import weight
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
+
+# As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
+BODY_BYTES_MAX: Final = 3 << 20
+# A body up to this size is not counted, and one up to this `weight` is decoded within a few milliseconds.
+SMALL_BYTES: Final = 16 << 10
+_CALLER_BYTES_MAX: Final = 48 << 20
+_ALL_BYTES_MAX: Final = 4 * _CALLER_BYTES_MAX
 
 Handler = Callable[["Call"], Awaitable[Reply | None]]
 # As a key of `Route.handlers`, it stands for every verb that has no handler of its own.
@@ -37,6 +49,61 @@ _STEP_BYTES: Final = 64 << 10
 _SHORT_YAML_BYTES: Final = 4 << 10
 _WARNING_CHARS_MAX: Final = 1024
 _WARNINGS_CHARS_MAX: Final = 16 << 10
+
+
+class Bodies:
+    """The large bodies that a master holds. Bound: _CALLER_BYTES_MAX for a caller, _ALL_BYTES_MAX in all."""
+
+    def __init__(self) -> None:
+        self._held: Counter[str] = Counter()
+        self._total = 0
+
+    async def read(self, request: Request, caller: str) -> bytes:
+        """Reads a whole body, which counts until `release`. Raises: BadRequest, TooManyRequests."""
+        length = request.header("content-length")
+        if len(length) > 18 or (length.isdecimal() and int(length) > BODY_BYTES_MAX):
+            raise _too_large()
+        body = bytearray()
+        counted = 0
+        try:
+            while part := await request.read():
+                body += part
+                if len(body) > BODY_BYTES_MAX:
+                    raise _too_large()
+                if len(body) > SMALL_BYTES:
+                    self._count(caller, len(body) - counted)
+                    counted = len(body)
+                    self._check_room(caller)
+            counted = 0
+        except ConnectionError as error:
+            raise BadRequest(f"the request's body broke off: {error}") from None
+        finally:
+            if counted:
+                self._count(caller, -counted)
+        return bytes(body)
+
+    def release(self, caller: str, body: bytes) -> None:
+        """Stops counting a body whose request has ended."""
+        if len(body) > SMALL_BYTES:
+            self._count(caller, -len(body))
+
+    def _count(self, caller: str, change: int) -> None:
+        self._total += change
+        self._held[caller] += change
+        if not self._held[caller]:
+            del self._held[caller]
+
+    def _check_room(self, caller: str) -> None:
+        if self._held[caller] > _CALLER_BYTES_MAX or self._total > _ALL_BYTES_MAX:
+            raise TooManyRequests(
+                "this master holds too many large requests at once: try again",
+                retry_after_ms=1000,
+                not_done=True,
+            )
+
+
+def _too_large() -> TooLarge:
+    return TooLarge(f"Request entity too large: limit is {BODY_BYTES_MAX}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +235,7 @@ class Call:
     async def decoded(self, decode: Callable[..., Any]) -> Any:
         """Reads the body, and returns what `decode` makes of its type, its bytes and `values_max`.
 
-        Raises: ApiError.
+        A large body is decoded in a thread, and only one at a time. Raises: ApiError.
         """
         body = await self.body()
         resource = self.route.resource
@@ -177,7 +244,7 @@ class Call:
         # YAML is slow to parse, and its aliases make many values of a few bytes.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
         is_long = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
-        return await self._bodies.decode(body, step, is_long=is_long)
+        return await compute_in_thread_if(is_long or weight(body) > SMALL_BYTES, step, "decoding")
 
     async def read_object(self, options: str = "CreateOptions") -> UntypedObject:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.

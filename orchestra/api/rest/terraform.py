@@ -2,8 +2,8 @@
 
 Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove each other
 one that the configuration lacks. Ours cannot move: agents of earlier releases and users' programs read them.
-So `showing.py` leaves them out of the single objects that it sends to this provider, which it knows by its
-User-Agent. The provider sometimes replaces all annotations of an object, so `options.py` has the store keep
+So `rendering.py` leaves them out of the single objects that it sends to this provider, which it knows by its
+User-Agent. The provider sometimes replaces all annotations of an object, so `writing.py` has the store keep
 the hidden ones. Argo CD, Flux and kubectl compare only what a manifest sets, and see all annotations.
 """
 

@@ -8,7 +8,7 @@ that do not change cost nothing.
     read a at 5              the first event of a after 5 is that of 6; its previous state is a=1
     compact 6                events [6 delete a] without the previous state: 5 can no longer be read
 
-`past.py` indexes the events for such reads.
+`revision_index.py` indexes the events for such reads.
 """
 
 from bisect import bisect_left, bisect_right

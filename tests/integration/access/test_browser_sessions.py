@@ -138,8 +138,8 @@ async def test_an_answer_has_only_what_its_caller_may_list(master):
         ("insight/v1/history?since=NaN&until=-Infinity", 200),
         ("insight/v1/why?kind=Pod", 400),
         ("insight/v1/why?kind=Pod&namespace=default&name=x", 404),
-        ("door.py", 404),
-        ("lib/%2e%2e/%2e%2e/door.py", 404),
+        ("handler.py", 404),
+        ("lib/%2e%2e/%2e%2e/handler.py", 404),
         ("session", 405),
     ],
 )

@@ -17,11 +17,10 @@ from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import Configured
-from orchestra.store.objects.admission.contract import weight_of
+from orchestra.store.objects.admission.contract import run, weight_of
 from orchestra.store.objects.admission.lookups import Facts, Reliant
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS
-from orchestra.store.objects.writes.operations import run
 
 Json = dict[str, Any]
 # `ObjectStore.converted`.

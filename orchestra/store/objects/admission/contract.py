@@ -9,6 +9,7 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.records import dataclass
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare
@@ -26,6 +27,11 @@ def weight_of(*objects: UntypedObject) -> int:
 def has_many_values(kind: Kind) -> bool:
     """Whether the objects of a kind have the higher limit of values: definitions and custom objects."""
     return not kind.is_built_in or kind is CUSTOM_RESOURCE_DEFINITION
+
+
+async def run(is_long: bool, step: Callable[[], T]) -> T:
+    """Runs a pure step, in a thread if it is long."""
+    return await compute_in_thread_if(is_long, step, "objects")
 
 
 async def run_for(kind: Kind, is_long: bool, step: Callable[[], T]) -> T:
@@ -111,6 +117,10 @@ class Request:
     async def aside(self, step: Callable[[], T]) -> T:
         """Runs a pure step that walks the objects, in a thread if they are large."""
         return await run_for(self.kind, self.is_large, step)
+
+    def default_again(self) -> None:
+        """Fills in what a webhook has left out of its patch."""
+        set_defaults(self.obj)
 
     def forbidden(self, why: str, *causes: Violation) -> Forbidden:
         """The error that refuses this write."""

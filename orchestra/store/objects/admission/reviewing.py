@@ -26,11 +26,10 @@ from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, Part
 from orchestra.store.objects.admission.configurations import CONFIGURING, STAMP, STAMPING, Configurations
-from orchestra.store.objects.admission.contract import CREATE, DELETE
+from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
 from orchestra.store.objects.admission.lookups import Facts, Reliant
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.store.objects.writes.operations import Write
 
 _SCALE: Final = Part("autoscaling/v1", "Scale")
 
@@ -70,7 +69,7 @@ class Review:
 
     def __init__(
         self,
-        request: Write,
+        request: Request,
         attributes: Attributes,
         reviewers: Sequence[Reviewer],
         configurations: Configurations,
@@ -171,7 +170,7 @@ class Reviewing:
         self._convert = convert
         self._facts = facts
 
-    def begin(self, request: Write) -> Review | None:
+    def begin(self, request: Request) -> Review | None:
         """Makes the write rely on the known configurations. Returns None if no reviewer wants it."""
         kind = request.kind
         configured = self.configurations.current

@@ -11,10 +11,10 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
 from orchestra.objects.kinds import UntypedObject
+from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.extension_client import Remote, RemoteError, Why
-from orchestra.store.objects.writes.operations import run
 
 T = TypeVar("T")
 

@@ -13,9 +13,10 @@ from orchestra.objects.generic.validation import validate_create, validate_statu
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership import recording
 from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
-from orchestra.store.objects.writes.operations import Create, Update, Write, run
+from orchestra.store.objects.writes.operations import Create, Update, Write
 
 T = TypeVar("T")
 

@@ -13,6 +13,7 @@ from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.custom.conversion import Converter, batches
 from orchestra.store.objects.encoding import Decoder, stored
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -21,7 +22,6 @@ from orchestra.store.objects.lists.lister import Encoded
 from orchestra.store.objects.watches.events import ObjectBatch, ObjectEvent
 from orchestra.store.objects.watches.object_watch import ObjectWatch
 from orchestra.store.objects.watches.watch_cache import Feeds
-from orchestra.store.objects.writes.operations import run
 
 
 class CustomReader:

@@ -15,9 +15,14 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, TooLarge, invalid, too_many_values
 from orchestra.base.offloading import LONG_BYTES
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.inline_validation import NeedsTime, quickly
 from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership import packing, recording
+from orchestra.objects.ownership.scopes import Scope
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -33,10 +38,12 @@ from orchestra.store.objects.admission.lookups import Facts
 from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.managers import Managers
+from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.pipeline import is_expected
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
-from orchestra.store.objects.writes.operations import Write
+from orchestra.store.objects.writes.operations import Create, Update, Write
+
+_RECORDED = (Create, Update)
 
 # For this many operations and subresources of a kind, the chain keeps which plugins want them.
 _CHOICES_KEPT: Final = 64
@@ -44,6 +51,49 @@ _CHOICES_KEPT: Final = 64
 _GROWTH_OVER_LIMIT: Final = 100
 # A stored object is counted up to this many values, which is more than its bytes can hold.
 _STORED_VALUES_MAX: Final = 10_000_000
+
+
+class Managers:
+    """The step that records which field manager owns which field. `objects/ownership` has the rules."""
+
+    def __init__(self, kinds: Registry, clock: Clock) -> None:
+        self._kinds = kinds
+        self._clock = clock
+
+    def record(self, request: Write) -> None:
+        """Sets `request.managers` by its object, which has its defaults and nothing yet of admission.
+
+        An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
+        """
+        how = request.how
+        if how.keeps_managers:
+            request.managers = packing.pack_of(request.old.metadata)
+        elif request.managers is None and isinstance(request, _RECORDED):
+            if request.subresource == "status" and not how.manager:
+                request.managers = recording.pack_kept_by_own_status(request.old)
+                if request.managers is not None:
+                    return
+            scope = self.scope(request.kind, request.subresource, how)
+            request.managers = recording.pack_after(scope, request.obj, request.old)
+
+    def scope(self, kind: Kind, subresource: str, how: WriteOptions) -> Scope:
+        """The scope of a write that is made now."""
+        return Scope(
+            how.manager,
+            how.view or self.form(kind, kind.api_version) or Resource(kind),
+            subresource,
+            self._clock.wall_ns() // NS_PER_SECOND,
+            lambda api_version: self.form(kind, api_version),
+            writes_metadata=how.strict or subresource in ("", "scale"),
+        )
+
+    def form(self, kind: Kind, api_version: str) -> Resource | None:
+        """The form of a kind in one version; None if it has none. That of a custom kind may not be served."""
+        if (defined := self._kinds.definition(kind)) is not None:
+            return defined.versions.get(api_version)
+        group, _, version = api_version.rpartition("/")
+        found = self._kinds.find(group, version, kind.plural)
+        return found if found is not None and found.stored is kind else None
 
 
 class _Chosen(NamedTuple):

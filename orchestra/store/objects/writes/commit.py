@@ -2,33 +2,133 @@
 
 The transaction applies only if the object is unchanged since it was read, and if all that admission has
 relied on still holds.
+
+`Committer` builds the transaction. It uses `Pipeline` for concurrent patches of one object, and `EventLease`
+to make Events expire.
 """
 
 import asyncio
 import random
 from collections.abc import Sequence
+from itertools import count
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Conflict, TooLarge, Unavailable
-from orchestra.base.records import record
+from orchestra.base.errors import ApiError, Conflict, TooLarge, Unavailable
+from orchestra.base.records import dataclass, record
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.admission.contract import Request
 from orchestra.store.objects.admission.plugins.quotas import Quotas
 from orchestra.store.objects.encoding import Decoder, stored
-from orchestra.store.objects.event_lease import EventLease
 from orchestra.store.objects.guarded_store import Commit, GuardedStore
 from orchestra.store.objects.lists.lister import Lister
-from orchestra.store.objects.pipeline import Pipeline, unchanged
 from orchestra.store.objects.reservations import Claims
+
+# Stand-ins for revisions, each used once: Writers share the Decoder's cache, which goes by revision.
+_REVISIONS: Final = count(-1, -1)
+
+# An Event is kept this long, and up to SLICE_SECONDS longer.
+EVENT_TTL_SECONDS = 3600
+SLICE_SECONDS = 300
+# The store deletes a lease's keys in one step, which must stay short. kube-apiserver has the same limit.
+EVENTS_MAX = 1000
 
 # All masters compete for a quota, and each conflict means that another write succeeded.
 TRIES_UNDER_QUOTA: Final = 64
+
+
+@dataclass(slots=True)
+class PendingWrites:
+    """Pending writes of one key, each built on the one before. last: what the newest one is to store."""
+
+    last: KeyValue
+
+
+def is_expected(revision: int) -> bool:
+    """Whether a revision stands for one that is not committed yet."""
+    return revision < 0
+
+
+def unchanged(kv: KeyValue) -> list[Compare]:
+    """The comparisons that hold while `kv`, stored or expected, is what the store has."""
+    if not is_expected(kv.mod_revision):
+        return [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)]
+    return [
+        Compare(kv.key, Target.VALUE, Result.EQUAL, kv.value),
+        Compare(kv.key, Target.LEASE, Result.EQUAL, kv.lease),
+    ]
+
+
+class Pipeline:
+    """Lets a patch build on a write of the same object that is not committed yet.
+
+    Otherwise concurrent patches of one object conflict, and each needs a commit of its own: on a slow disk
+    their queue grows without end. A write that builds on a pending one applies only if the stored bytes are
+    the expected ones. So it is right whatever becomes of the pending one.
+
+    Bound: one entry for each key that is being written.
+    """
+
+    def __init__(self) -> None:
+        self._chains: dict[bytes, PendingWrites] = {}
+
+    def expected(self, key: bytes) -> KeyValue | None:
+        """What the store will have if the pending writes of a key succeed; None if there are none."""
+        chain = self._chains.get(key)
+        return None if chain is None else chain.last
+
+    def begin(self, kv: KeyValue, value: bytes) -> tuple[PendingWrites, KeyValue] | None:
+        """A write of `value` in the place of `kv` is sent. Give the result to `end`."""
+        chain = self._chains.get(kv.key)
+        if chain is not None and chain.last is not kv:
+            return None
+        last = KeyValue(kv.key, value, kv.create_revision, next(_REVISIONS), kv.version + 1, kv.lease)
+        chain = self._chains[kv.key] = chain or PendingWrites(last)
+        chain.last = last
+        return chain, last
+
+    def end(self, begun: tuple[PendingWrites, KeyValue] | None, *, succeeded: bool) -> None:
+        """The write has ended. Nothing more builds on one that has failed, or on those after it."""
+        if begun is not None:
+            chain, own = begun
+            if self._chains.get(own.key) is chain and (chain.last is own or not succeeded):
+                del self._chains[own.key]
+
+
+class EventLease:
+    """The lease with which Events expire, shared by those written within a few minutes.
+
+    It grants a new lease every SLICE_SECONDS and after EVENTS_MAX Events, when one is needed.
+    """
+
+    def __init__(self, store: GuardedStore, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+        self._lease = 0
+        self._ends_ns = 0
+        self._events = 0
+
+    async def current(self, events: int = 1) -> int:
+        """The lease for so many Events that are written now. Raises: Unavailable, DeadlineExceeded."""
+        now_ns = self._clock.monotonic_ns()
+        if not self._lease or now_ns >= self._ends_ns or self._events + events > EVENTS_MAX:
+            self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + SLICE_SECONDS)
+            self._ends_ns = now_ns + SLICE_SECONDS * NS_PER_SECOND
+            self._events = 0
+        self._events += events
+        return self._lease
+
+    def failed(self, error: ApiError) -> None:
+        """Drops the lease if a write has failed because it expired."""
+        if isinstance(error.__cause__, LeaseNotFound):
+            self._lease = 0
 
 
 @record

@@ -3,10 +3,8 @@
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
 
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from collections.abc import Awaitable
 
-from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
 from orchestra.base.records import dataclass
 from orchestra.objects.generic import lifecycle, strict
@@ -26,13 +24,6 @@ from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
 
-T = TypeVar("T")
-
-
-async def run(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if it is long."""
-    return await compute_in_thread_if(is_long, step, "objects")
-
 
 class Write(Request):
     """A request, with the steps that need no other object."""
@@ -46,10 +37,6 @@ class Write(Request):
 
     def set_defaults(self) -> None:
         """Fills in what the writer has left out."""
-
-    def default_again(self) -> None:
-        """Fills in what a webhook has left out of its patch."""
-        set_defaults(self.obj)
 
     def prepare(self, now_ns: int) -> bool:
         """Makes `obj` what is to be stored, and sets `removes`. Returns False if nothing changes."""

@@ -15,14 +15,22 @@ from orchestra.objects.selectors import Selector
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.matching import Rule, Selectors, matching_form
-from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.lists.lister import Page
+
+
+class Definitions(Protocol):
+    """What policies need of `DefinedKinds`, which follows the CustomResourceDefinitions."""
+
+    async def catch_up(self) -> None:
+        """Returns once this master knows every kind that has been defined so far."""
 
 
 class Parameters(Protocol):
     """What policies need of an ObjectStore."""
 
-    defined: DefinedKinds
+    @property
+    def defined(self) -> Definitions:
+        """The definitions of custom kinds, whose objects may be parameters."""
 
     async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
         """Reads one object. Raises: NotFound."""

@@ -14,12 +14,12 @@ from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import is_longer
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.store.objects.admission.attributes import Attributes, Json
+from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.admission.matching import matching_form
 from orchestra.store.objects.admission.reviewing import Reviewer
 from orchestra.store.objects.admission.webhooks.calling import Calls, annotation, internal, values_max
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
 from orchestra.store.objects.extension_client import Remote
-from orchestra.store.objects.writes.operations import run
 
 # How many bytes the "copy" operations in the patch of one webhook may copy.
 _COPIES_BYTES_MAX = 128 << 10
