@@ -21,7 +21,7 @@ from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
 from orchestra.store.kv.etcd.presence import Presence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.guarded_store import mapped
 from orchestra.store.replication.health import Contact
 
 if TYPE_CHECKING:

@@ -34,7 +34,7 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.errors import api_error
+from orchestra.store.objects.guarded_store import api_error
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

@@ -7,8 +7,8 @@ from typing import Any, Final
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.reviews import own_rules, reviewed_user
 from orchestra.api.rest.calls import Call, Handler, Route
-from orchestra.api.rest.options import is_dry_run
 from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.writing import is_dry_run
 from orchestra.base.errors import BadRequest, Forbidden, Unauthorized, Violation, invalid
 from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import authentication, authorization

@@ -12,8 +12,7 @@ from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Reply, Request
 from orchestra.api.requests.rights import about, about_selected
 from orchestra.api.rest import formats
-from orchestra.api.rest.bodies import Bodies
-from orchestra.api.rest.calls import ANY_VERB, Call, Handler
+from orchestra.api.rest.calls import ANY_VERB, Bodies, Call, Handler
 from orchestra.api.rest.request_info import Target, parse_target
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, failure, no_such_path
@@ -32,12 +31,12 @@ from orchestra.objects.kinds import Kind
 from orchestra.security.access.authn.browser_sessions import Sessions
 from orchestra.security.access.calls import Describe, any_user
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.web import WebContext, is_from_browser
+from orchestra.security.access.filters.guard import WebContext, is_from_browser
 from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.objects.errors import api_error
+from orchestra.store.objects.guarded_store import api_error
 
 log = get_logger("rest")
 

@@ -16,8 +16,8 @@ from orchestra.api.requests.tokens import (
     signed_token,
 )
 from orchestra.api.rest.calls import Call, Route
-from orchestra.api.rest.options import is_dry_run, write_options
 from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.writing import is_dry_run, write_options
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, UntypedObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of

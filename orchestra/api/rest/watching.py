@@ -20,7 +20,7 @@ from orchestra.api.rest.rendering import LONG_ITEM_BYTES, Showing
 from orchestra.api.rest.status import NotAcceptable, failure, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
-from orchestra.security.access.web import TOKEN_PROTOCOL
+from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
 BOOKMARK_SECONDS: Final = 60.0

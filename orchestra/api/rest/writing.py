@@ -11,8 +11,7 @@ from typing import Any, Final, cast
 from orchestra.aio.rpc.web import Reply
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.objects import shown_after_delete
-from orchestra.api.rest.bodies import SMALL_BYTES
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import SMALL_BYTES, Call
 from orchestra.api.rest.decoding import check_json, decode_object, read_tree, unsupported
 from orchestra.api.rest.formats import STATUS, TABLE, Type
 from orchestra.api.rest.reading import list_revision, selection

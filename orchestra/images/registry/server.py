@@ -25,7 +25,7 @@ from orchestra.images.registry.routes import Exchange
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.web import WebContext, is_from_browser
+from orchestra.security.access.filters.guard import WebContext, is_from_browser
 
 log = get_logger("registry")
 

@@ -29,8 +29,7 @@ from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Resu
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
 from orchestra.store.objects.admission.reviewing import Outdated
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
-from orchestra.store.objects.errors import mapped
-from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.guarded_store import GuardedStore, mapped
 from orchestra.store.objects.lists.lister import newest_revision
 
 if TYPE_CHECKING:

@@ -12,9 +12,8 @@ from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.pipeline import Pipeline, is_expected
 from orchestra.store.objects.writes.chain import Chain
-from orchestra.store.objects.writes.commit import WriteConflict, Written, modified
+from orchestra.store.objects.writes.commit import Pipeline, WriteConflict, Written, is_expected, modified
 from orchestra.store.objects.writes.operations import Create, Write
 
 # Makes the request of one attempt from the stored object; None: nothing to write.

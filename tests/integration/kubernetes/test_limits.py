@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 
-from orchestra.api.rest.bodies import BODY_BYTES_MAX
+from orchestra.api.rest.calls import BODY_BYTES_MAX
 from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML
 from orchestra.base.varint import varint
 from orchestra.objects.kinds import CONFIG_MAP

@@ -13,7 +13,7 @@ from orchestra.store.events import BURST, QUEUE_BOUND, EventRecorder
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.event_lease import EVENT_TTL_SECONDS, SLICE_SECONDS
+from orchestra.store.objects.writes.commit import EVENT_TTL_SECONDS, SLICE_SECONDS
 from tests.unit.store.samples import namespace, node, pod, sample
 
 

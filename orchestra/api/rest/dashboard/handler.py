@@ -16,7 +16,7 @@ from orchestra.base.errors import ApiError, BadRequest, NotSupported, Unauthoriz
 from orchestra.base.system.local_sockets import is_local
 from orchestra.security.access.authn.browser_sessions import Sessions
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.web import WebContext
+from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"

@@ -19,7 +19,7 @@ from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.link_rewriting import HtmlRewriter, Links
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.security.access.web import TOKEN_PROTOCOL
+from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 
 # Source: RFC 9110 §7.6.1.
 _OF_ONE_HOP: Final = frozenset(

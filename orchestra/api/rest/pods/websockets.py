@@ -9,7 +9,7 @@ from typing import Final
 from orchestra.aio.rpc.web import Request, WebSocket
 from orchestra.api.rest.pods.channels import Channel, deliver
 from orchestra.base.errors import BadRequest
-from orchestra.security.access.web import TOKEN_PROTOCOL
+from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 
 V5: Final = "v5.channel.k8s.io"
 V4: Final = ("v4.channel.k8s.io", "v4.base64.channel.k8s.io")

@@ -8,7 +8,7 @@ from orchestra.store.objects.custom.reading import CustomReader
 from orchestra.store.objects.custom.writing import CustomWriter
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.extension_client import Remote
-from orchestra.store.objects.managers import Managers
+from orchestra.store.objects.writes.chain import Managers
 
 
 class CustomObjects:

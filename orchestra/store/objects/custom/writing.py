@@ -17,9 +17,8 @@ from orchestra.objects.ownership.scopes import CustomForm, Scope
 from orchestra.store.objects.admission.contract import run, weight_of
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
-from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.options import WriteOptions
-from orchestra.store.objects.writes.chain import check_values
+from orchestra.store.objects.writes.chain import Managers, check_values
 from orchestra.store.objects.writes.operations import Create, Update
 
 T = TypeVar("T")

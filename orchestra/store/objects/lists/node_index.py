@@ -18,8 +18,7 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.mvcc.model import EventType, KeyValue, Range
-from orchestra.store.objects.errors import mapped
-from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore
+from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore, mapped
 from orchestra.store.objects.lists.filters import Filter
 
 log = get_logger("store.objects")

@@ -32,13 +32,12 @@ from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
 from orchestra.store.objects.extension_client import Remote
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import Filter, Lister
-from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.reservations import Claims
 from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 from orchestra.store.objects.verbs import deleting, patching
 from orchestra.store.objects.verbs.evicting import Evictor
-from orchestra.store.objects.writes.chain import Chain
+from orchestra.store.objects.writes.chain import Chain, Managers
 from orchestra.store.objects.writes.commit import Committer, modified
 from orchestra.store.objects.writes.operations import (
     Allocate,

@@ -9,8 +9,7 @@ from orchestra.base.errors import Expired
 from orchestra.store.kv.contract import Compacted, Watch
 from orchestra.store.mvcc.model import Event, KeyValue, Range
 from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.errors import mapped
-from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.guarded_store import GuardedStore, mapped
 from orchestra.store.objects.lists.filters import Filter, Sieve
 from orchestra.store.objects.lists.lister import CHUNK_KEYS, newest_revision, reach
 from orchestra.store.objects.watches.events import BATCH_BYTES, Events, ObjectBatch, ObjectEvent, weight_of

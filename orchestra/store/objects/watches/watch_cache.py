@@ -19,7 +19,7 @@ from orchestra.store.kv.contract import Store, WatchBatch
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Event
 from orchestra.store.objects.encoding import Decoder
-from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.guarded_store import mapped
 from orchestra.store.objects.lists.filters import Filter
 from orchestra.store.objects.watches.events import (
     BATCH_BYTES,

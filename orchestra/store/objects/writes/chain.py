@@ -39,8 +39,7 @@ from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.options import WriteOptions
-from orchestra.store.objects.pipeline import is_expected
-from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
+from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written, is_expected
 from orchestra.store.objects.writes.operations import Create, Update, Write
 
 _RECORDED = (Create, Update)

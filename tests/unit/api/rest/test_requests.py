@@ -5,7 +5,7 @@ import json
 import pytest
 import yaml
 
-from orchestra.api.rest.bodies import BODY_BYTES_MAX
+from orchestra.api.rest.calls import BODY_BYTES_MAX
 from orchestra.api.rest.formats import PROTOBUF
 from orchestra.api.rest.request_info import Query, parse_target
 from tests.unit.api.rest.asking import Rest

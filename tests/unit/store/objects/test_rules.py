@@ -26,7 +26,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.errors import api_error
+from orchestra.store.objects.guarded_store import api_error
 from tests.unit.store.samples import deployment, namespace, pod, sample, service
 
 # Namespaces

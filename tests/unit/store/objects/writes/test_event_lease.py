@@ -6,11 +6,12 @@ from orchestra.objects.kinds import EVENT
 from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore, event_lease
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.writes import commit
 
 
 async def test_a_lease_holds_only_so_many_events(objects: ObjectStore, store, monkeypatch) -> None:
-    monkeypatch.setattr(event_lease, "EVENTS_MAX", 3)
+    monkeypatch.setattr(commit, "EVENTS_MAX", 3)
     for number in range(7):
         event = core.Event(reason="Tested")
         event.metadata.name, event.metadata.namespace = f"e{number}", "default"
