@@ -797,6 +797,7 @@ MOVED = {
     "orchestra.store.objects.policies": "orchestra.store.objects.admission.plugins.quotas",
     "orchestra.store.objects.relief": "orchestra.store.objects.worker_pool",
     "orchestra.store.objects.remote": "orchestra.store.objects.extension_client",
+    "orchestra.store.objects.retrying": "orchestra.store.objects.writes.retry",
     "orchestra.store.objects.series": "orchestra.store.objects.verbs.pod_batches",
     "orchestra.store.objects.watch": "orchestra.store.objects.watches.object_watch",
     "orchestra.store.objects.writing": "orchestra.store.objects.verbs.writer",

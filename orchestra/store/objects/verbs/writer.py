@@ -34,7 +34,6 @@ from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import Filter, Lister
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.reservations import Claims
-from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 from orchestra.store.objects.verbs import deleting, patching
 from orchestra.store.objects.verbs.evicting import Evictor
 from orchestra.store.objects.writes.chain import Chain, Managers
@@ -45,6 +44,7 @@ from orchestra.store.objects.writes.operations import (
     Delete,
     Update,
 )
+from orchestra.store.objects.writes.retry import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 
 if TYPE_CHECKING:
     from orchestra.store.objects.custom.objects import CustomObjects
