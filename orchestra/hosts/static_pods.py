@@ -1,7 +1,10 @@
-"""A program that reads the manifests of static pods for an agent, so that the agent's memory stays small.
+"""A helper program that parses and validates the manifests of static pods.
 
-It reads JSON with the node's name and the pods' uids by path, and writes JSON with the pod or the error for
-each path.
+The agent (Orchestra's kubelet) runs it as a subprocess, by this module's name, so that the YAML parser and
+the validation code never occupy the agent's own memory.
+
+Standard input is the JSON object `{"node": NODE_NAME, "uids": {MANIFEST_PATH: POD_UID}}`. Standard output is
+`{MANIFEST_PATH: [POD, ERROR]}`, where POD is a protobuf message in base64, and one of the two is empty.
 """
 
 import base64
@@ -17,24 +20,28 @@ from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, SOURCE
 from orchestra.pb import core
 
-BYTES_MAX: Final = 1 << 20
+_MANIFEST_BYTES_MAX: Final = 1 << 20
 
 
-def read(path: Path, uid: str, node: str) -> core.Pod | str:
-    """Returns the pod of a manifest as the node runs it, or an error message."""
+def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
+    """Returns the pod of a manifest as the node will run it, or an error message.
+
+    Like the kubelet, it appends the node's name to the pod's name, and annotates the pod with its source and
+    its hash. The agent derives `uid` from the manifest's content, so the uid also serves as that hash.
+    """
     try:
         data = path.read_bytes()
     except OSError as error:
         return f"{path}: {error.strerror}"
-    if len(data) > BYTES_MAX:
+    if len(data) > _MANIFEST_BYTES_MAX:
         return f"{path}: is larger than 1 MiB, the limit for a static pod's manifest"
-    found = load_documents(data, str(path))
-    if found.problems:
-        return "; ".join(map(str, found.problems))
-    if len(found.objects) != 1 or not isinstance(found.objects[0].obj, core.Pod):
+    loaded = load_documents(data, str(path))
+    if loaded.problems:
+        return "; ".join(map(str, loaded.problems))
+    if len(loaded.objects) != 1 or not isinstance(loaded.objects[0].obj, core.Pod):
         return f"{path}: must contain exactly one Pod"
-    asked = found.objects[0].obj
-    pod = core.Pod(metadata=asked.metadata, spec=asked.spec)
+    manifest = loaded.objects[0].obj
+    pod = core.Pod(metadata=manifest.metadata, spec=manifest.spec)
     meta = pod.metadata
     meta.uid = uid
     meta.generation = 1
@@ -44,23 +51,27 @@ def read(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
-    wrong = [each for each in validate_create(pod) if not each.lenient]
-    return f"{path}: " + "; ".join(map(str, wrong)) if wrong else pod
+    # A "lenient" result of the validation is only a warning, and does not make the pod invalid.
+    errors = [each for each in validate_create(pod) if not each.lenient]
+    if errors:
+        return f"{path}: " + "; ".join(map(str, errors))
+    return pod
 
 
 def main() -> None:
-    """Reads the input, and writes the output."""
-    asked = json.load(sys.stdin)
-    answers = {}
-    for path, uid in asked["uids"].items():
-        found = read(Path(path), uid, asked["node"])
-        if isinstance(found, str):
-            answers[path] = ["", found]
+    """Answers the request on standard input."""
+    request = json.load(sys.stdin)
+    results = {}
+    for path, uid in request["uids"].items():
+        pod_or_error = read_static_pod(Path(path), uid, request["node"])
+        if isinstance(pod_or_error, str):
+            results[path] = ["", pod_or_error]
         else:
-            answers[path] = [base64.b64encode(found.SerializeToString()).decode(), ""]
-    json.dump(answers, sys.stdout)
+            results[path] = [base64.b64encode(pod_or_error.SerializeToString()).decode(), ""]
+    json.dump(results, sys.stdout)
 
 
 if __name__ == "__main__":
+    # Garbage collection at exit would only delay the waiting agent.
     skip_last_collections()
     main()

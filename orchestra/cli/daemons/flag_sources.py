@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import VERBOSITY, Flag, value_of
-from orchestra.hosts.services.layout import PREFIXES
+from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 from orchestra.security.auth.tokens import JOIN_VARIABLE, is_join_string, without_join_strings
 
 CONFIG = Flag(
@@ -89,7 +89,7 @@ class FlagSources:
         self.warnings: list[str] = []
         self._options = options
         self._line = {name: _Value(getattr(options, name.replace("-", "_"))) for name in given}
-        self._variables = dict(self._read_variables(PREFIXES[role], environment))
+        self._variables = dict(self._read_variables(FLAG_VARIABLE_PREFIXES[role], environment))
         self._has_join_variable = bool(environment.get(JOIN_VARIABLE))
         self.path: str = (self._variables | self._line).get("config", _Value("")).value
 

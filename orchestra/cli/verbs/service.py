@@ -10,30 +10,30 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
-from orchestra.hosts.services.definitions import check_program
-from orchestra.hosts.services.layout import ROLES, Layout
-from orchestra.hosts.services.service import Service, Status
+from orchestra.hosts.services.definitions import check_program_path
+from orchestra.hosts.services.layout import ROLES, ServiceLayout
+from orchestra.hosts.services.service import ServiceStatus, SystemService
 
 # The exit code of `status` for a service that does not run, as with systemctl and init scripts.
 NOT_RUNNING = 3
 _TIMEOUT_MAX_SECONDS = 86_400
 
 
-def _service(session: Session, *, needs_root: bool = True) -> Service:
+def _service(session: Session, *, needs_root: bool = True) -> SystemService:
     if len(session.words) != 1 or session.words[0] not in ROLES:
         got = f', got "{" ".join(session.words)}"' if session.words else ""
         raise UsageError(f"name one role, master or agent{got}")
     if needs_root and os.geteuid():
         raise OrchestraError("only root manages this machine's services: run it with sudo")
     # Imported here because it needs Linux, and `--help` works everywhere.
-    from orchestra.hosts.services.init_systems import service_of
+    from orchestra.hosts.services.init_systems import detect_service
 
-    return service_of(Layout(session.words[0]))
+    return detect_service(ServiceLayout(session.words[0]))
 
 
-def _installed(session: Session) -> Service:
+def _installed(session: Session) -> SystemService:
     service = _service(session)
-    if not service.definition.exists():
+    if not service.definition_path.exists():
         role = service.layout.role
         raise OrchestraError(f"the {role} is not installed: run `orchestra service install {role}` first")
     return service
@@ -54,7 +54,7 @@ def own_program(started_as: str) -> str:
 def _install(session: Session) -> int:
     service = _service(session)
     program = os.path.abspath(session.options.program or own_program(sys.argv[0]))
-    check_program(program)
+    check_program_path(program)
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
         raise OrchestraError(f"{program} is not a program: give the path of `orchestra` with --program")
     session.say(service.install(program))
@@ -67,7 +67,7 @@ def _start(session: Session, *, anew: bool = False) -> int:
     if not 0 < session.options.timeout <= _TIMEOUT_MAX_SECONDS:
         raise UsageError("--timeout must be more than 0s and at most 24h")
     service = _installed(session)
-    service.start(session.options.timeout, anew=anew)
+    service.start(session.options.timeout, restart=anew)
     session.say(f"the {service.layout.role} is {service.status().text}")
     return 0
 
@@ -90,9 +90,9 @@ def _stop(session: Session) -> int:
     return 0
 
 
-def _status_of(service: Service) -> Status:
+def _status_of(service: SystemService) -> ServiceStatus:
     status = service.status()
-    return status if status.pid or service.definition.exists() else Status(0, "not installed")
+    return status if status.pid or service.definition_path.exists() else ServiceStatus(0, "not installed")
 
 
 def _status(session: Session) -> int:
@@ -117,7 +117,9 @@ def _logs(session: Session) -> int:
 def _uninstall(session: Session) -> int:
     service = _service(session)
     result = (
-        "uninstalled; its configuration and data stay" if service.definition.exists() else "not installed"
+        "uninstalled; its configuration and data stay"
+        if service.definition_path.exists()
+        else "not installed"
     )
     service.uninstall()
     session.say(f"the {service.layout.role} is {result}")

@@ -1,4 +1,10 @@
-"""Downloads packages of Debian 13, and checks them as apt does: by a signature and a chain of hashes."""
+"""Downloads packages from Debian 13's archive, and verifies them as apt does.
+
+Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
+So a mirror need not be trusted. `haproxy.py` uses this module to get HAProxy for machines that lack it.
+
+The parameter `place` provides a download cache, a scratch folder, and a callback for messages to the user.
+"""
 
 import asyncio
 import contextlib
@@ -24,48 +30,55 @@ from orchestra.hosts.debian.packages import Package
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
 from orchestra.images.workplace import Workplace
 
-MIRROR: Final = "ORCHESTRA_DEBIAN_MIRROR"
-_DEFAULT: Final = "https://deb.debian.org/debian"
+# The environment variable that names a mirror to use instead of the default.
+_MIRROR_VARIABLE: Final = "ORCHESTRA_DEBIAN_MIRROR"
+_DEFAULT_URL: Final = "https://deb.debian.org/debian"
 _SUITE: Final = "trixie"
 _RELEASE_BYTES_MAX: Final = 4 << 20
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=900, connect=15, sock_read=30)
-# That is enough for the lists and the packages of all processors.
-_KEPT_MAX: Final = 80
+# How many downloads the cache keeps. That is enough for the indexes and packages of all architectures.
+_CACHE_ENTRIES_MAX: Final = 80
 
 
 @dataclass(frozen=True)
-class Archive:
+class DebianArchive:
     """Debian's archive or a mirror of it. The security fixes are at the same URL, followed by `-security`."""
 
-    url: str = field(default_factory=lambda: (os.environ.get(MIRROR) or _DEFAULT).rstrip("/"))
+    url: str = field(default_factory=lambda: (os.environ.get(_MIRROR_VARIABLE) or _DEFAULT_URL).rstrip("/"))
     keys: Sequence[RSAPublicKey] = DEBIAN_KEYS
 
     async def find(self, names: Sequence[str], arch: str, place: Workplace) -> list[Package]:
-        """Returns the newest versions of packages and of their libraries. Raises: OrchestraError, OSError."""
-        lists = {
-            self.url + suffix: await self._list(self.url + suffix, _SUITE + suffix, arch, place)
+        """Returns the newest versions of the named packages, and of the libraries that they depend on.
+
+        `arch` is Debian's name of an architecture, such as "arm64".
+
+        Raises: OrchestraError, OSError.
+        """
+        indexes = {
+            self.url + suffix: await self._package_index(self.url + suffix, _SUITE + suffix, arch, place)
             for suffix in ("", "-security")
         }
-        return await asyncio.to_thread(packages.with_libraries, names, lists)
+        return await asyncio.to_thread(packages.with_libraries, names, indexes)
 
-    async def _list(self, url: str, suite: str, arch: str, place: Workplace) -> bytes:
-        where = f"{url}/dists/{suite}/InRelease"
+    async def _package_index(self, url: str, suite: str, arch: str, place: Workplace) -> bytes:
+        """Returns the verified and decompressed package index (the file Packages) of a suite."""
+        release_url = f"{url}/dists/{suite}/InRelease"
         folder = f"main/binary-{arch}"
-        release = signed_text(await _get(where, _RELEASE_BYTES_MAX), self.keys)
+        release = signed_text(await _get(release_url, _RELEASE_BYTES_MAX), self.keys)
         if release is None or packages.field(release, "Codename") != suite:
-            raise OrchestraError(f"{_shown(where)} lacks Debian's signature for {suite}")
-        until = packages.field(release, "Valid-Until")
+            raise OrchestraError(f"{_redacted(release_url)} lacks Debian's signature for {suite}")
+        valid_until = packages.field(release, "Valid-Until")
         now = datetime.now(UTC)
-        if until and parsedate_to_datetime(until) < now:
-            place.say(f"warning: {_shown(where)} has expired, so HAProxy may lack security fixes")
-        listed = re.search(rf"^ ([0-9a-f]{{64}}) +(\d+) {folder}/Packages\.xz$", release, re.MULTILINE)
-        if listed is None:
-            raise OrchestraError(f"{_shown(where)} lists no packages for {arch}")
-        # While a mirror is updated, only the name with the hash has the list that the signed file means.
-        names = "Packages.xz", f"by-hash/SHA256/{listed[1]}"
+        if valid_until and parsedate_to_datetime(valid_until) < now:
+            place.say(f"warning: {_redacted(release_url)} has expired, so HAProxy may lack security fixes")
+        index_entry = re.search(rf"^ ([0-9a-f]{{64}}) +(\d+) {folder}/Packages\.xz$", release, re.MULTILINE)
+        if index_entry is None:
+            raise OrchestraError(f"{_redacted(release_url)} lists no packages for {arch}")
+        # While a mirror is being updated, Packages.xz may not match InRelease. The by-hash copy always does.
+        names = "Packages.xz", f"by-hash/SHA256/{index_entry[1]}"
         urls = [f"{url}/dists/{suite}/{folder}/{name}" for name in names]
         return await asyncio.to_thread(
-            lzma.decompress, await download(urls, int(listed[2]), listed[1], place)
+            lzma.decompress, await download(urls, int(index_entry[2]), index_entry[1], place)
         )
 
 
@@ -77,7 +90,8 @@ async def download(urls: Sequence[str], size: int, sha256: str, place: Workplace
     cached = place.cached("debian", sha256)
     failures = []
     with contextlib.suppress(FileNotFoundError):
-        if hashlib.sha256(content := cached.read_bytes()).hexdigest() == sha256:
+        content = cached.read_bytes()
+        if hashlib.sha256(content).hexdigest() == sha256:
             return content
     for url in urls:
         try:
@@ -86,49 +100,53 @@ async def download(urls: Sequence[str], size: int, sha256: str, place: Workplace
             failures.append(str(error))
             continue
         if hashlib.sha256(content).hexdigest() == sha256:
-            made = place.new_path()
-            made.write_bytes(content)
-            place.keep(made, cached, _KEPT_MAX)
+            scratch_file = place.new_path()
+            scratch_file.write_bytes(content)
+            place.keep(scratch_file, cached, _CACHE_ENTRIES_MAX)
             return content
-        failures.append(f"{_shown(url)} has another checksum than Debian has signed")
+        failures.append(f"{_redacted(url)} has another checksum than Debian has signed")
     raise OrchestraError(failures[0])
 
 
 async def _get(url: str, bytes_max: int) -> bytes:
+    """Returns the content at a URL. Raises: OrchestraError, also if there is more than `bytes_max`."""
     try:
-        content = await _beginning_of(url, bytes_max + 1)
+        content = await _read_at_most(url, bytes_max + 1)
     except aiohttp.ClientResponseError as error:
-        raise OrchestraError(f"{_shown(url)} answers with status {error.status}") from error
+        raise OrchestraError(f"{_redacted(url)} answers with status {error.status}") from error
     except TimeoutError:
-        raise OrchestraError(f"{_shown(url)} does not answer in time") from None
+        raise OrchestraError(f"{_redacted(url)} does not answer in time") from None
     except (ValueError, aiohttp.NonHttpUrlClientError):
-        raise OrchestraError(f"{MIRROR} must be a URL such as {_DEFAULT}") from None
+        raise OrchestraError(f"{_MIRROR_VARIABLE} must be a URL such as {_DEFAULT_URL}") from None
     except (aiohttp.ClientError, OSError) as error:
         why = getattr(error, "strerror", "") or error
-        raise OrchestraError(f"cannot read {_shown(url)} ({why})") from error
+        raise OrchestraError(f"cannot read {_redacted(url)} ({why})") from error
     if len(content) > bytes_max:
-        raise OrchestraError(f"{_shown(url)} has more than {bytes_max} bytes")
+        raise OrchestraError(f"{_redacted(url)} has more than {bytes_max} bytes")
     return content
 
 
-async def _beginning_of(url: str, size: int) -> bytes:
+async def _read_at_most(url: str, size: int) -> bytes:
     if url.startswith("file:"):
-        return await asyncio.to_thread(_beginning_of_file, url2pathname(urlsplit(url).path), size)
+        return await asyncio.to_thread(_read_file_at_most, url2pathname(urlsplit(url).path), size)
     content = bytearray()
     async with (
         aiohttp.ClientSession(timeout=_TIMEOUT, trust_env=True, auto_decompress=False) as session,
         session.get(url, headers={"Accept-Encoding": "identity"}, raise_for_status=True) as response,
     ):
-        while len(content) < size and (chunk := await response.content.readany()):
+        while len(content) < size:
+            chunk = await response.content.readany()
+            if not chunk:
+                break
             content += chunk
     return bytes(content)
 
 
-def _beginning_of_file(path: str, size: int) -> bytes:
+def _read_file_at_most(path: str, size: int) -> bytes:
     with open(path, "rb") as file:
         return file.read(size)
 
 
-def _shown(url: str) -> str:
-    """Returns a URL without its user and password."""
+def _redacted(url: str) -> str:
+    """Returns a URL without its user and password, for use in messages."""
     return re.sub(r"//[^/]*@", "//", url, count=1)

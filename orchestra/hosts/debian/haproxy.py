@@ -1,4 +1,11 @@
-"""Packs Debian's HAProxy with its libraries and its loader, so that it runs on any distribution."""
+"""Packs Debian's HAProxy with its libraries and its dynamic loader, so that it runs on any distribution.
+
+Nodes need HAProxy to serve Ingresses and Gateways. `orchestra fleet` sends the resulting .tar.gz file to
+nodes that lack it, and `orchestra up` unpacks the file into the user's cache.
+
+In this module, `arch` is Linux's name of an architecture, such as "aarch64". `place` provides a download
+cache, a scratch folder, and a callback for messages to the user.
+"""
 
 import asyncio
 import hashlib
@@ -12,29 +19,33 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import PROGRAM
-from orchestra.hosts.debian.archive import Archive, download
+from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
 from orchestra.images.workplace import Workplace
 
 # The name of every packed HAProxy begins with this.
-PREFIX: Final = "haproxy-"
-# Debian's names of processors, by Linux's.
+HAPROXY_NAME_PREFIX: Final = "haproxy-"
+# Maps Linux's name of each supported architecture to Debian's.
 ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "armhf"}
-_FRESH_S: Final = 24 * 3600
-# base-files has the texts of the licences to which the other packages refer.
+# For this long after a check for a newer version, the cached HAProxy is used without another check.
+_UPDATE_CHECK_SECONDS: Final = 24 * 3600
+# base-files has the licence texts to which the other packages' copyright files refer.
 _PACKAGES: Final = ("haproxy", "base-files")
-_CONTENTS: Final = "licenses/packages.txt"
-# Where the wanted files of packages go. A process gets the loader's name, which `top` and `ss` show.
-_PLACES: Final = {
+# The first file in the .tar.gz. It lists the name, version and hash of each Debian package that was packed.
+_PACKAGE_LIST_PATH: Final = "licenses/packages.txt"
+# Maps a pattern for paths in Debian's packages to the path in the .tar.gz. Other files are left out. The
+# loader is renamed to "haproxy", because it gives the process the name that `top` and `ss` show.
+_TARGET_PATHS: Final = {
     r"usr/sbin/haproxy": "libexec/haproxy",
     r"usr/lib/[\w-]+-linux-\w+/ld-[\w.-]+": "lib/haproxy",
     r"usr/lib/[\w-]+-linux-\w+/(lib[\w.+-]+\.so[\d.]*)": r"lib/\1",
     r"usr/share/doc/(\w[\w.+-]*)/copyright": r"licenses/\1",
     r"usr/share/common-licenses/(\w[\w.-]*\d|Artistic|BSD)": r"licenses/common/\1",
 }
-# At a reload HAProxy runs its argv[0] again, which is this script. It starts no other process, because a
-# shell that waits for one would also collect the proxy's workers.
-_SCRIPT: Final = b"""#!/bin/sh
+# The executable of a packed HAProxy: it runs the real program through the packed loader. At a reload, HAProxy
+# executes its argv[0] again, which is this script. The script must start no subprocess, because a shell that
+# waits for one would also reap HAProxy's worker processes.
+_LAUNCHER_SCRIPT: Final = b"""#!/bin/sh
 cd -P "${0%/*}/.." || exit
 own=$PWD
 cd "$OLDPWD" 2>/dev/null
@@ -43,53 +54,59 @@ OPENSSL_CONF=/dev/null exec "$own/lib/haproxy" --inhibit-cache --library-path "$
 """
 
 
-class Packed(NamedTuple):
-    """A .tar.gz file with HAProxy, and the name of its folder. The same name means the same content."""
+class PackedHAProxy(NamedTuple):
+    """A .tar.gz file with HAProxy, and the name of the folder to unpack it into.
+
+    The name contains a hash, so equal names mean equal content.
+    """
 
     name: str
     archive: Path
 
 
-def cached_haproxy(arch: str, place: Workplace, archive: Archive) -> Packed | None:
-    """Returns the HAProxy that was packed last for a processor, however old it is. Raises: OSError."""
-    path = _path(arch, place, archive)
+def cached_haproxy(arch: str, place: Workplace, archive: DebianArchive) -> PackedHAProxy | None:
+    """Returns the most recently packed HAProxy for an architecture, however old it is. Raises: OSError."""
+    path = _cache_path(arch, place, archive)
     try:
         with tarfile.open(path, "r|gz") as tar:
-            contents = (first := tar.next()) and tar.extractfile(first)
-            return Packed(_name(contents.read()), path) if contents else None
+            first = tar.next()
+            package_list = tar.extractfile(first) if first else None
+            return PackedHAProxy(_packed_name(package_list.read()), path) if package_list else None
     except (FileNotFoundError, tarfile.TarError):
         return None
 
 
-async def newest_haproxy(arch: str, place: Workplace, archive: Archive) -> Packed:
-    """Returns Debian's newest HAProxy for a processor. The archive is asked at most once a day.
+async def newest_haproxy(arch: str, place: Workplace, archive: DebianArchive) -> PackedHAProxy:
+    """Returns Debian's newest HAProxy for an architecture. It checks for updates at most once a day.
 
     Raises: OrchestraError, OSError.
     """
     if arch not in ARCHITECTURES:
         raise OrchestraError(f"Orchestra brings none for {arch}")
-    known = cached_haproxy(arch, place, archive)
-    path = _path(arch, place, archive)
-    if known and 0 <= time.time() - path.stat().st_mtime < _FRESH_S:
-        return known
-    if not known:
+    cached = cached_haproxy(arch, place, archive)
+    path = _cache_path(arch, place, archive)
+    if cached and 0 <= time.time() - path.stat().st_mtime < _UPDATE_CHECK_SECONDS:
+        return cached
+    if not cached:
         place.say(f"downloading HAProxy for {arch} from Debian's archive (20 MB)")
-    found = await archive.find(_PACKAGES, ARCHITECTURES[arch], place)
-    lines = [f"{each.name} {each.version} {each.sha256}\n" for each in found]
-    contents = "".join(["These packages of Debian 13 have their sources at sources.debian.org.\n", *lines])
-    name = _name(contents.encode())
-    if known and known.name == name:
+    packages = await archive.find(_PACKAGES, ARCHITECTURES[arch], place)
+    lines = [f"{each.name} {each.version} {each.sha256}\n" for each in packages]
+    package_list = "".join(
+        ["These packages of Debian 13 have their sources at sources.debian.org.\n", *lines]
+    )
+    name = _packed_name(package_list.encode())
+    if cached and cached.name == name:
         path.touch()
-        return known
-    debs = {each.name: await download([each.url], each.size, each.sha256, place) for each in found}
-    made = place.new_path()
-    await asyncio.to_thread(_pack, contents.encode(), debs, made)
+        return cached
+    debs = {each.name: await download([each.url], each.size, each.sha256, place) for each in packages}
+    scratch_file = place.new_path()
+    await asyncio.to_thread(_pack, package_list.encode(), debs, scratch_file)
     path.parent.mkdir(parents=True, exist_ok=True)
-    made.replace(path)
-    return Packed(name, path)
+    scratch_file.replace(path)
+    return PackedHAProxy(name, path)
 
 
-def unpack(packed: Packed, folder: Path) -> None:
+def unpack(packed: PackedHAProxy, folder: Path) -> None:
     """Writes the files of a packed HAProxy into a folder. Raises: OSError."""
     with tarfile.open(packed.archive, "r|gz") as tar:
         for entry in tar:
@@ -97,23 +114,33 @@ def unpack(packed: Packed, folder: Path) -> None:
                 (folder / entry.name).parent.mkdir(parents=True, exist_ok=True)
                 (folder / entry.name).write_bytes(file.read())
                 (folder / entry.name).chmod(entry.mode)
-    # The proxy may run as another user.
+    # HAProxy may run as another user, who has to be able to enter the folders.
     for each in (folder, *filter(Path.is_dir, folder.rglob("*"))):
         each.chmod(0o755)
 
 
-def _path(arch: str, place: Workplace, archive: Archive) -> Path:
-    # `cached` renews the time of the folder. That of the file says when the archive was asked.
-    return place.cached("haproxies", (arch, archive.url, _SCRIPT, _PLACES)) / "haproxy.tar.gz"
+def _cache_path(arch: str, place: Workplace, archive: DebianArchive) -> Path:
+    """Returns the path of an architecture's packed HAProxy in the cache."""
+    # The cache entry is a folder, because each lookup updates the entry's modification time. The file inside
+    # keeps its own, which records the last check for updates.
+    return place.cached("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS)) / "haproxy.tar.gz"
 
 
-def _name(contents: bytes) -> str:
-    return PREFIX + hashlib.sha256(contents + _SCRIPT + ascii(_PLACES).encode()).hexdigest()[:12]
+def _packed_name(package_list: bytes) -> str:
+    """Returns the name of a packed HAProxy, given its package list. It also covers how it was packed."""
+    return (
+        HAPROXY_NAME_PREFIX
+        + hashlib.sha256(package_list + _LAUNCHER_SCRIPT + ascii(_TARGET_PATHS).encode()).hexdigest()[:12]
+    )
 
 
-def _pack(contents: bytes, debs: Mapping[str, bytes], archive: Path) -> None:
+def _pack(package_list: bytes, debs: Mapping[str, bytes], archive: Path) -> None:
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
-        for name, content in ((_CONTENTS, contents), (PROGRAM, _SCRIPT), *_files(debs)):
+        for name, content in (
+            (_PACKAGE_LIST_PATH, package_list),
+            (PROGRAM, _LAUNCHER_SCRIPT),
+            *_files_to_pack(debs),
+        ):
             entry = tarfile.TarInfo(name)
             entry.size = len(content)
             entry.mtime = 1
@@ -121,14 +148,18 @@ def _pack(contents: bytes, debs: Mapping[str, bytes], archive: Path) -> None:
             tar.addfile(entry, io.BytesIO(content))
 
 
-def _files(debs: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
+def _files_to_pack(debs: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
+    """Yields the target path and content of each file to pack. `debs` has the .deb files by package name."""
     for name, deb in debs.items():
         try:
-            yield from ((_place_of(path), content) for path, content in files_of(deb, _place_of))
+            yield from ((_target_path(path), content) for path, content in files_of(deb, _target_path))
         except (ValueError, tarfile.TarError) as error:
             raise OrchestraError(f"Debian's package {name} cannot be read: {error}") from error
 
 
-def _place_of(path: str) -> str:
-    matches = ((re.fullmatch(pattern, path), place) for pattern, place in _PLACES.items())
-    return next((found.expand(place) for found, place in matches if found), "")
+def _target_path(path: str) -> str:
+    """Returns where a file of a Debian package goes in the .tar.gz, or "" if it is left out."""
+    for pattern, target in _TARGET_PATHS.items():
+        if match := re.fullmatch(pattern, path):
+            return match.expand(target)
+    return ""

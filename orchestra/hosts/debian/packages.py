@@ -1,4 +1,7 @@
-"""Reads Debian's formats: lists of packages, versions, and the files of a package.
+"""Parses Debian's formats: package indexes (the file Packages), version numbers and .deb files.
+
+Orchestra uses it to download HAProxy without apt or dpkg. An index has one paragraph of `Name: value` fields
+for each package. The parameter `indexes` maps the URL of each Debian archive to the text of its index.
 
 Sources: Debian's Policy Manual, chapter 5, and deb(5).
 """
@@ -11,9 +14,12 @@ from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
 
+# A .deb file is an ar archive, in which each member has a header of this size.
+_AR_HEADER_BYTES = 60
+
 
 class Package(NamedTuple):
-    """One version of a package, as a list describes it."""
+    """One version of a package, as an index describes it."""
 
     name: str
     version: str
@@ -22,7 +28,7 @@ class Package(NamedTuple):
     sha256: str
     is_library: bool
     # The names of the packages that it depends on. Of alternatives, only the first one counts.
-    needs: tuple[str, ...]
+    depends: tuple[str, ...]
 
 
 def field(paragraph: str, name: str) -> str:
@@ -36,24 +42,32 @@ def version_order(version: str) -> list[list[tuple[list[int], int]]]:
     epoch, _, rest = version.partition(":") if ":" in version else ("0", "", version)
     upstream, _, revision = rest.rpartition("-") if "-" in rest else (rest, "", "0")
 
-    def weights(text: str) -> list[int]:
-        # A tilde sorts before the end, the end before letters, and letters before all else.
-        return [*(-1 if each == "~" else ord(each) + 256 * (not each.isalpha()) for each in text), 0]
+    def sort_ranks(text: str) -> list[int]:
+        # A tilde sorts before the end of the text (0), which sorts before letters, and those before all else.
+        ranks = []
+        for character in text:
+            if character == "~":
+                ranks.append(-1)
+            else:
+                ranks.append(ord(character) if character.isalpha() else ord(character) + 256)
+        return [*ranks, 0]
 
+    # Each part alternates between non-digits and digits, and the digits are compared as a number.
     return [
-        [(weights(text), int(digits or 0)) for text, digits in re.findall(r"(\D*)(\d*)", part)]
+        [(sort_ranks(text), int(digits or 0)) for text, digits in re.findall(r"(\D*)(\d*)", part)]
         for part in (epoch, upstream, revision)
     ]
 
 
-def newest(name: str, lists: Mapping[str, bytes]) -> Package | None:
-    """Returns the newest version of a package. `lists` has the text of each list, by its archive's URL."""
-    # The text is 50 MB long, so only the wanted paragraphs are parsed.
+def newest_package(name: str, indexes: Mapping[str, bytes]) -> Package | None:
+    """Returns the newest version of a package in any of the indexes, or None if none lists it."""
+    # An index is 50 MB long, so only this package's paragraphs are parsed.
     pattern = re.compile(b"Package: " + re.escape(name.encode()) + rb"\n(?:.+\n)*")
     found = [
         _package(name, each[0].decode(errors="replace"), url)
-        for url, text in lists.items()
+        for url, text in indexes.items()
         for each in pattern.finditer(text)
+        # The match has to begin a line.
         if text[max(each.start() - 1, 0) : each.start()] in (b"", b"\n")
     ]
     return max(found, key=lambda each: version_order(each.version), default=None)
@@ -71,41 +85,50 @@ def _package(name: str, paragraph: str, archive: str) -> Package:
     )
 
 
-def with_libraries(names: Sequence[str], lists: Mapping[str, bytes]) -> list[Package]:
-    """Returns the named packages, and then the libraries that they need. Raises: OrchestraError."""
+def with_libraries(names: Sequence[str], indexes: Mapping[str, bytes]) -> list[Package]:
+    """Returns the named packages, and then all libraries that they depend on, directly or indirectly.
+
+    Raises: OrchestraError if a named package does not exist.
+    """
     found = []
     seen = list(names)
+    # The list grows during the loop, which makes this a breadth-first search.
     for name in seen:
-        package = newest(name, lists)
+        package = newest_package(name, indexes)
         if package is None and name in names:
             raise OrchestraError(f"the archive has no package {name}")
         if package is not None and (package.is_library or name in names):
             found.append(package)
-            seen += [each for each in dict.fromkeys(package.needs) if each not in seen]
+            seen += [each for each in dict.fromkeys(package.depends) if each not in seen]
     return found
 
 
 def files_of(deb: bytes, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
-    """Yields the paths and contents of a package's wanted files.
+    """Yields the path and content of each file in a .deb package whose path `is_wanted` accepts.
 
-    A link to a wanted file in its own folder stands in the place of that file, and other links are left out.
-    So a library has the name that programs ask for, also on a disk that knows no links.
+    If a symbolic link points to such a file in the same folder, the file is yielded under the link's name
+    instead of its own. Other links are left out. So a shared library has the name that programs load it by,
+    even on a file system without links.
 
     Raises: ValueError, tarfile.TarError.
     """
-    at = len(b"!<arch>\n")
-    while not deb.startswith(b"data.tar", at):
-        size = int(deb[at + 48 : at + 58])
-        at += 60 + size + size % 2
+    offset = len(b"!<arch>\n")
+    while not deb.startswith(b"data.tar", offset):
+        # These bytes of a member's header hold its size in decimal. Members are padded to an even size.
+        size = int(deb[offset + 48 : offset + 58])
+        offset += _AR_HEADER_BYTES + size + size % 2
     contents = {}
     links = {}
-    with tarfile.open(fileobj=io.BytesIO(deb[at + 60 :]), mode="r|*") as tar:
+    with tarfile.open(fileobj=io.BytesIO(deb[offset + _AR_HEADER_BYTES :]), mode="r|*") as tar:
         for entry in tar:
-            if not is_wanted(path := entry.name.removeprefix("./")):
+            path = entry.name.removeprefix("./")
+            if not is_wanted(path):
                 continue
             if entry.issym():
                 links[path] = f"{path.rpartition('/')[0]}/{entry.linkname}"
-            elif entry.isreg() and (file := tar.extractfile(entry)):
-                contents[path] = file.read()
+            elif entry.isreg():
+                file = tar.extractfile(entry)
+                if file:
+                    contents[path] = file.read()
     yield from ((path, contents[target]) for path, target in links.items() if target in contents)
-    yield from (each for each in contents.items() if each[0] not in links.values())
+    yield from ((path, content) for path, content in contents.items() if path not in links.values())

@@ -1,7 +1,8 @@
-"""Checks the OpenPGP signature of an archive's file InRelease, on which the hashes of all packages depend.
+"""Verifies the OpenPGP signature of the file InRelease in Debian's package archive.
 
-macOS and Windows have no gpgv. This reads only what Debian writes: RSA signatures of version 4 with SHA-256
-or SHA-512. Source: RFC 4880, sections 4.2, 5.2.3, 5.2.4 and 7.
+That file has the hashes by which `archive.py` verifies all further downloads. The check is written in Python,
+because macOS and Windows have no gpgv. It supports only what Debian uses: RSA signatures of version 4 with
+SHA-256 or SHA-512. Source: RFC 4880, sections 4.2, 5.2.3, 5.2.4 and 7.
 """
 
 import base64
@@ -14,20 +15,23 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
+# The hash algorithms by their OpenPGP ids.
 _HASHES: Final = {8: hashes.SHA256(), 10: hashes.SHA512()}
-# Version 4, a signature of text, RSA.
-_KIND: Final = b"\x04\x01\x01"
+# The first bytes of a supported signature packet: version 4, a signature of a text document, RSA.
+_SIGNATURE_PREFIX: Final = b"\x04\x01\x01"
+# Only this many packets are checked, which bounds the work that a hostile mirror can cause.
 _PACKETS_MAX: Final = 16
 
 
-def _key(modulus: str) -> rsa.RSAPublicKey:
+def _rsa_key(modulus: str) -> rsa.RSAPublicKey:
+    """Returns the RSA key with this modulus, given in base64, and the usual public exponent."""
     return rsa.RSAPublicNumbers(65537, int.from_bytes(base64.b64decode(modulus))).public_key()
 
 
 # The signing subkeys of Debian 13, from the package debian-archive-keyring.
 DEBIAN_KEYS: Final = (
-    # The archive's: B8E5 F131 76D2 A7A7 5220 0280 78DB A3BC 47EF 2265.
-    _key("""
+    # The key of the main archive: B8E5 F131 76D2 A7A7 5220 0280 78DB A3BC 47EF 2265.
+    _rsa_key("""
         soJ1ixqCJS83HZRqKj4pS7IEkG/zzeKcPqN1CTH5ljbR7pYVZv26UK/rrf+Dzq6dfZMWmFNLQeb3DzwM+T6RtNJMOO3ONlztFgJ4
         KvmfHP1+6Q7tKaxok1x51n9KyDR15+NN0jexCEhgpUok4lO5fIzoQpVMt2W1TTGBRs1WuVXwUs6fIu0AXAB92EvhXRNb0ECN72dd
         09ubN54IU+gBwpk50kXR43RKCmPPxaU05S3Psd0N4uaqlGMMI/azndhbcmfqbnTiFvwkF9PjxnjUxpFZLg4ggPAeL82fJycjJ6EP
@@ -36,8 +40,8 @@ DEBIAN_KEYS: Final = (
         BUN77WShXyIYQyTIOnDYfnr/iax2/tkXBJ6ILWMch5ofRG9Ikr2De1MYvIXP8HZp+vpfyf70q416zc/H/ZlLePDIy6ZLLDD1R3zN
         pj2i6KgSDT+80t7lS2eZmmFGkSQ05IO9nrPQxYPbdw8VUgsLD03rfDA0TwxBVe6tnA106h6FdCc62xXFgUM=
     """),
-    # The security archive's: 89C8 7ACE A5DD 6B8E 6A70 6880 8E9F 8312 05B4 BA95.
-    _key("""
+    # The key of the security archive: 89C8 7ACE A5DD 6B8E 6A70 6880 8E9F 8312 05B4 BA95.
+    _rsa_key("""
         oQW1hsaOfilAB8s9w0m5WaRY87+9VtQzbnHkYTX1DlLLt5WSniNXXd43Iad+u35mguftq7IOQImc7hsJoZhbYKNXwdiJgjxl7mn3
         sSjKyc6SyCZtGMWZzc1mrhFpmRk7ouFI2eg4wfnNFL2qUoSKEcQQoF3JEzvsOEYHBOf2mpAD4ejw+BsiR1/MwFGVttWZkvTXTY9y
         uP/LgXCAiNJkYcL1wRc+T5gTj2PZ+YSOYigvHCkfBdAhtSUYbTbE4cdEtPX0/nUAJxjxKNj08E3MY4uThh3FmHzOKjJ37hAIzhjA
@@ -52,7 +56,9 @@ DEBIAN_KEYS: Final = (
 def signed_text(document: bytes, keys: Sequence[rsa.RSAPublicKey]) -> str | None:
     """Returns the text of a clear-signed document, or None unless one of the keys has signed it."""
     body, _, armor = document.partition(b"\n\n")[2].partition(b"\n-----BEGIN PGP SIGNATURE-----\n")
+    # The signature covers the text without dash escapes and trailing whitespace, and with CRLF line endings.
     lines = [line.removeprefix(b"- ").rstrip(b" \t") for line in body.split(b"\n")]
+    # The base64 data follows the armor's headers, and ends at the checksum ("=") or the closing line ("-").
     encoded = re.split(rb"\n[=-]", (b"\n" + armor).partition(b"\n\n")[2], maxsplit=1)[0]
     try:
         packets = base64.b64decode(encoded)
@@ -65,31 +71,37 @@ def signed_text(document: bytes, keys: Sequence[rsa.RSAPublicKey]) -> str | None
 
 
 def _packets(data: bytes) -> Iterator[bytes]:
-    """Yields the bodies of the first packets. A damaged length gives a body that no key has signed."""
+    """Yields the bodies of the first OpenPGP packets. A corrupt length yields a body that fails to verify."""
     for _ in range(_PACKETS_MAX):
         if len(data) < 3:
             return
         if not data[0] & 0x40:
+            # The old packet format: the two lowest bits give the size of the length field.
             start = 1 + (1 << (data[0] & 3))
             size = int.from_bytes(data[1:start])
         elif data[1] < 192:
+            # The new format, with a length of one byte.
             start = 2
             size = data[1]
         else:
+            # The new format, with a length of two bytes.
             start = 3
-            size = (data[1] - 192 << 8) + data[2] + 192
+            size = ((data[1] - 192) << 8) + data[2] + 192
         yield data[start : start + size]
         data = data[start + size :]
 
 
 def _has_signed(key: rsa.RSAPublicKey, packet: bytes, text: bytes) -> bool:
-    if len(packet) < 6 or not packet.startswith(_KIND) or packet[3] not in _HASHES:
+    """Whether `packet` is the body of a valid signature of `text` by this key."""
+    if len(packet) < 6 or not packet.startswith(_SIGNATURE_PREFIX) or packet[3] not in _HASHES:
         return False
-    hashed = 6 + int.from_bytes(packet[4:6])
-    # After the unhashed subpackets come two bytes of the hash, and the length of the number.
-    number = packet[hashed + 2 + int.from_bytes(packet[hashed : hashed + 2]) + 4 :]
-    signed = text + packet[:hashed] + b"\x04\xff" + hashed.to_bytes(4)
+    # The signed part of the packet has a header of six bytes, and then the hashed subpackets.
+    hashed_end = 6 + int.from_bytes(packet[4:6])
+    unhashed_end = hashed_end + 2 + int.from_bytes(packet[hashed_end : hashed_end + 2])
+    # The RSA signature follows the first two bytes of the hash, and two bytes with its own length in bits.
+    signature = packet[unhashed_end + 4 :].rjust(key.key_size // 8, b"\0")
+    signed = text + packet[:hashed_end] + b"\x04\xff" + hashed_end.to_bytes(4)
     with contextlib.suppress(InvalidSignature):
-        key.verify(number.rjust(key.key_size // 8, b"\0"), signed, padding.PKCS1v15(), _HASHES[packet[3]])
+        key.verify(signature, signed, padding.PKCS1v15(), _HASHES[packet[3]])
         return True
     return False

@@ -17,7 +17,7 @@ from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.facts import Facts, parse_facts
 from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.doctor.script import SCRIPT
-from orchestra.hosts.services.layout import AGENT, ROLES, Layout
+from orchestra.hosts.services.layout import AGENT, ROLES, ServiceLayout
 from orchestra.objects.findings.finding import Finding
 
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
@@ -51,7 +51,7 @@ def own_facts(purpose: Purpose) -> Facts:
 
 def user_findings(purpose: Purpose) -> list[Finding]:
     """Returns what an agent would lack if this process's user ran it. An installed agent is root's."""
-    if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(Layout(AGENT).config.parent):
+    if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(ServiceLayout(AGENT).config.parent):
         return []
     found = []
     why_no_ids = rootless.why_no_ids()
@@ -117,7 +117,7 @@ def own_purpose() -> tuple[Purpose, list[Finding]]:
     found = []
     flags: dict[str, Mapping[str, object]] = dict(running)
     for role in ROLES:
-        path = Layout(role).config
+        path = ServiceLayout(role).config
         try:
             settings = yaml.safe_load(path.read_bytes()) or {}
         except (FileNotFoundError, PermissionError):

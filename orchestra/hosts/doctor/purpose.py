@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.addresses import API_PORT, PEER_PORT
 from orchestra.base.records import dataclass
-from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, PROGRAMS
+from orchestra.hosts.services.layout import AGENT, DATA_DIRS, INSTALL_DIR, MASTER
 
 
 class Port(NamedTuple):
@@ -71,4 +71,4 @@ class Purpose:
     @property
     def folders(self) -> tuple[str, ...]:
         """The folders whose disks the doctor examines."""
-        return (PROGRAMS, self.data(MASTER), self.data(AGENT))
+        return (INSTALL_DIR, self.data(MASTER), self.data(AGENT))

@@ -21,7 +21,7 @@ from orchestra.hosts.fleet.bundles.platform import dotted
 from orchestra.hosts.fleet.bundles.pythons import OLDEST, can_bring
 from orchestra.hosts.fleet.bundles.releases import CURRENT
 from orchestra.hosts.fleet.ssh.shell import Shell
-from orchestra.hosts.services.layout import AGENT, MASTER, PROGRAMS
+from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
@@ -78,13 +78,13 @@ def obstacles(peer: Peer) -> Iterator[Finding]:
         libc = f"{facts.libc} {dotted(facts.libc_version)}" if facts.libc else "an unknown C library"
         problem = f"{has}, and none can be brought for {facts.user_arch} with {libc}"
         yield Finding(problem, f"install Python {dotted(OLDEST)} or newer on the host", True)
-    disk = facts.disks.get(PROGRAMS)
+    disk = facts.disks.get(INSTALL_DIR)
     if disk is None or peer.purpose.installed:
         return
     if finding := unwritable(disk, _RELEASE_BYTES):
         yield finding
     if "noexec" in disk.options:
-        yield Finding(f"no program can run from {PROGRAMS}", f"mount {disk.mount} without `noexec`", True)
+        yield Finding(f"no program can run from {INSTALL_DIR}", f"mount {disk.mount} without `noexec`", True)
 
 
 class _Trial:

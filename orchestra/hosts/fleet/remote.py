@@ -18,7 +18,7 @@ from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.plans import Installed, Settings, settings_of
 from orchestra.hosts.fleet.progress import Progress
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Result, Shell, Unreachable
-from orchestra.hosts.services.layout import MASTER, ROLES, Layout
+from orchestra.hosts.services.layout import MASTER, ROLES, ServiceLayout
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -47,7 +47,7 @@ _SLACK_S: Final = 60.0
 
 def settings_path(role: str) -> str:
     """Returns the path of a role's configuration file on a host."""
-    return Layout(role).config.as_posix()
+    return ServiceLayout(role).config.as_posix()
 
 
 async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:

@@ -18,7 +18,7 @@ from orchestra.objects.traffic.peers import PROXY_LABELS
 
 if TYPE_CHECKING:
     from orchestra.client import Client
-    from orchestra.hosts.debian.archive import Archive
+    from orchestra.hosts.debian.archive import DebianArchive
 
 # Unused ones are removed at once, so this only bounds the ones in use.
 _KEPT_MAX = 16
@@ -27,7 +27,7 @@ _KEPT_MAX = 16
 class OwnHAProxy:
     """The HAProxy of one run of `orchestra up`. The agents look for it by themselves until they find it."""
 
-    def __init__(self, say: Callable[[str], None], archive: "Archive | None" = None) -> None:
+    def __init__(self, say: Callable[[str], None], archive: "DebianArchive | None" = None) -> None:
         self._say = say
         self._archive = archive
         self._providing: asyncio.Task[bool] | None = None
@@ -95,13 +95,13 @@ class OwnHAProxy:
         return True
 
     async def _install(self) -> None:
-        from orchestra.hosts.debian.archive import Archive
-        from orchestra.hosts.debian.haproxy import PREFIX, newest_haproxy, unpack
+        from orchestra.hosts.debian.archive import DebianArchive
+        from orchestra.hosts.debian.haproxy import HAPROXY_NAME_PREFIX, newest_haproxy, unpack
 
         folder = Path(user_folder())
         try:
             with workplace(self._say) as place:
-                packed = await newest_haproxy(processor(), place, self._archive or Archive())
+                packed = await newest_haproxy(processor(), place, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
                     made = place.new_path()
                     await in_thread(unpack, packed, made)
@@ -110,7 +110,7 @@ class OwnHAProxy:
                 link = place.new_path()
                 link.symlink_to(packed.name)
                 link.replace(folder / LINK)
-                for old in folder.glob(f"{PREFIX}*"):
+                for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _runs(old.name):
                         old.rename(place.new_path())
         except OSError as error:

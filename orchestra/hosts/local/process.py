@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Self, TypedDict
 
 from orchestra.base.records import dataclass
-from orchestra.hosts.services.layout import PREFIXES
+from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 
 LOG_TAIL_BYTES = 64 << 10
 _ADOPTED_POLL_SECONDS = 0.02
@@ -107,7 +107,7 @@ class LocalProcess:
     async def spawn(self) -> None:
         """Starts the process. It stops when this one ends, however that happens: `stdin` is closed then."""
         # These variables are for the machine's own master and agent, which belong to another cluster.
-        foreign = tuple(PREFIXES.values())
+        foreign = tuple(FLAG_VARIABLE_PREFIXES.values())
         environment = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
         read_end, write_end = os.pipe()
         try:

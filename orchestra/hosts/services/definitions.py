@@ -1,31 +1,36 @@
-"""The texts that tell systemd, OpenRC and cron about a service."""
+"""Generates the file that defines a system service: a systemd unit, an OpenRC init script or a cron file.
+
+`orchestra service install ROLE` writes one of them, where the role is "master" or "agent". In this module,
+`program` is the absolute path of the `orchestra` executable that the service runs.
+"""
 
 import re
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services.layout import (
     OOM_SCORES,
-    OPEN_FILES,
+    OPEN_FILES_MAX,
     START_SECONDS,
     STOP_SECONDS,
     WATCHDOG_SECONDS,
-    Layout,
+    ServiceLayout,
 )
 
-_AGENT_ORDER = """\
-# Units stop in the reverse order: pods end while their master, their network and their disks are still there.
+# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service].
+_AGENT_UNIT_LINES = """\
+# Units stop in reverse order, so pods terminate while their master, network and disks are still available.
 After=orchestra-master.service remote-fs.target
 """
-_AGENT_PODS = """\
-# Pods outlive their agent, and the next one takes them over. In a shutdown the agent ends them itself.
+_AGENT_SERVICE_LINES = """\
+# Pods outlive their agent, and the next agent adopts them. At shutdown, the agent stops them itself.
 KillMode=process
-# Their control groups stand beside systemd's. Below this unit they would keep it from starting again.
+# Pods' cgroups are outside this unit's cgroup. Inside it, they would keep the unit from restarting.
 Delegate=no
 """
 
 
-def check_program(program: str) -> None:
-    """Refuses a path that systemd, cron or a shell would interpret. Raises: OrchestraError."""
+def check_program_path(program: str) -> None:
+    """Raises OrchestraError if the path has characters that systemd, cron or a shell would interpret."""
     if not re.fullmatch(r"/[\w/.+@,:~-]+", program):
         raise OrchestraError(
             f"{program!r}: the path of a service's program may have only letters, digits and /._+@,:~-: "
@@ -35,33 +40,35 @@ def check_program(program: str) -> None:
 
 def program_in(text: str) -> str:
     """Returns the program that an init script or a cron file runs, or "" if it names none."""
-    found = re.search(r"^(?:command=|@reboot root )(/\S+)", text, re.MULTILINE)
-    return found[1] if found else ""
+    match = re.search(r"^(?:command=|@reboot root )(/\S+)", text, re.MULTILINE)
+    return match[1] if match else ""
 
 
-def _header(layout: Layout) -> str:
+def _header(layout: ServiceLayout) -> str:
     return f"# Written by `orchestra service install {layout.role}`. Flags belong in {layout.config}."
 
 
-def systemd_unit(layout: Layout, program: str) -> str:
+def systemd_unit(layout: ServiceLayout, program: str) -> str:
     """Returns the text of a role's systemd unit.
 
     Source: systemd.service(5), systemd.kill(5), systemd.exec(5).
     """
-    order, pods = (_AGENT_ORDER, _AGENT_PODS) if layout.role == "agent" else ("", "")
+    is_agent = layout.role == "agent"
+    agent_unit_lines = _AGENT_UNIT_LINES if is_agent else ""
+    agent_service_lines = _AGENT_SERVICE_LINES if is_agent else ""
     return f"""\
 {_header(layout)}
-# Changes made with `systemctl edit {layout.name}` outlast the next install.
+# Changes made with `systemctl edit {layout.name}` survive the next install.
 [Unit]
 Description=Orchestra {layout.role}
 Wants=network-online.target
 After=network.target network-online.target
-{order}StartLimitIntervalSec=0
+{agent_unit_lines}StartLimitIntervalSec=0
 
 [Service]
 Type=notify
 ExecStart={" ".join(layout.command(program))}
-# The shell's kill: a minimal system has no /bin/kill.
+# This uses the shell's built-in kill, because a minimal system has no /bin/kill.
 ExecReload=/bin/sh -c 'kill -HUP "$$MAINPID"'
 SyslogIdentifier={layout.name}
 Restart=always
@@ -69,10 +76,10 @@ RestartSec=2
 WatchdogSec={WATCHDOG_SECONDS}
 TimeoutStartSec={START_SECONDS}
 TimeoutStopSec={STOP_SECONDS}
-{pods}# When memory runs out, pods go first: each container has a score of its own.
+{agent_service_lines}# When memory runs out, pods are killed first: each container has its own, higher score.
 OOMScoreAdjust={OOM_SCORES[layout.role]}
 OOMPolicy=continue
-LimitNOFILE={OPEN_FILES}
+LimitNOFILE={OPEN_FILES_MAX}
 TasksMax=infinity
 
 [Install]
@@ -80,9 +87,10 @@ WantedBy=multi-user.target
 """
 
 
-def openrc_script(layout: Layout, program: str) -> str:
+def openrc_script(layout: ServiceLayout, program: str) -> str:
     """Returns the text of a role's OpenRC init script. Source: openrc-run(8), supervise-daemon(8)."""
-    master = " orchestra-master" if layout.role == "agent" else ""
+    # An agent starts after the master of the same machine, and so stops before it.
+    after_master = " orchestra-master" if layout.role == "agent" else ""
     return f"""\
 #!/sbin/openrc-run
 {_header(layout)}
@@ -92,7 +100,7 @@ command={program}
 command_args="service supervise {layout.role}"
 respawn_delay=2
 respawn_max=0
-# The command itself kills a process that does not stop in time.
+# OpenRC waits long, because `orchestra service supervise` itself kills a process that does not stop in time.
 retry=TERM/3600/KILL/5
 # Pods outlive their agent.
 rc_cgroup_cleanup=NO
@@ -101,7 +109,7 @@ extra_started_commands=reload
 depend() {{
     want cgroups
     use net dns
-    after localmount netmount firewall{master}
+    after localmount netmount firewall{after_master}
 }}
 
 reload() {{
@@ -110,6 +118,6 @@ reload() {{
 """
 
 
-def cron_file(layout: Layout, program: str) -> str:
+def cron_file(layout: ServiceLayout, program: str) -> str:
     """Returns the text of the cron file that starts a role at boot. Source: crontab(5)."""
     return f"{_header(layout)}\n@reboot root {program} service start {layout.role} >/dev/null\n"

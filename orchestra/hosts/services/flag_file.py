@@ -1,7 +1,11 @@
-"""A program that reads a configuration file from standard input, and prints its entries as JSON.
+"""A helper program that converts the YAML configuration file of a master or an agent to JSON.
 
-It has a process of its own, so that an agent never holds the YAML parser. Unlike in a manifest, a word stays
-as it is written: its flag gives it a type, so the label `version: 1.10` keeps its zero.
+Such a file has one `FLAG: VALUE` entry for each command-line flag. `cli/daemons` runs this program as a
+subprocess, by this module's name, so that the YAML parser never occupies an agent's memory. It reads the file
+from standard input, and prints `{"entries": [[LINE, FLAG, VALUE], ...]}` or `{"line": N, "error": MESSAGE}`.
+
+Unlike in a manifest, every scalar stays the string that was written, and the caller converts it to its flag's
+type. So the label `version: 1.10` keeps its zero.
 """
 
 import json
@@ -14,53 +18,62 @@ from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 
-# Aliases multiply what a small file holds.
+# The limit on a file's size is not enough, because YAML aliases let each key repeat a large value.
 _KEYS_MAX = 200
 
 
-def entries(text: str | bytes) -> list[tuple[int, str, object]]:
-    """Returns the line, key and value of each setting. Its error, Unreadable, never quotes the text."""
+def parse_entries(text: str | bytes) -> list[tuple[int, str, object]]:
+    """Returns the line number, key and value of each setting.
+
+    Raises: Unreadable, whose message never quotes the text, because the file may contain secrets.
+    """
     root = compose(text.encode() if isinstance(text, str) else text)
     if root is None or root.tag == NULL:
         return []
     if not isinstance(root, yaml.MappingNode) or len(root.value) > _KEYS_MAX:
-        raise Unreadable(_line(root), 'expected one "FLAG: VALUE" for each setting, such as "name: pi1"')
-    return [(line, key, _value(node)) for line, key, node in _pairs(root)]
+        raise Unreadable(
+            _line_number(root), 'expected one "FLAG: VALUE" for each setting, such as "name: pi1"'
+        )
+    return [(line, key, _setting_value(node)) for line, key, node in _mapping_entries(root)]
 
 
-def _line(node: yaml.Node) -> int:
+def _line_number(node: yaml.Node) -> int:
     return int(node.start_mark.line) + 1
 
 
-def _pairs(node: yaml.MappingNode) -> Iterator[tuple[int, str, yaml.Node]]:
+def _mapping_entries(node: yaml.MappingNode) -> Iterator[tuple[int, str, yaml.Node]]:
+    """Yields the line number, key and value of each entry of a mapping, and rejects duplicate keys."""
     lines: dict[str, int] = {}
     for key, value in node.value:
-        name = _word(key)
+        name = _scalar_text(key)
         if name in lines:
-            raise Unreadable(_line(key), f"line {lines[name]} has the same key: remove one of them")
-        lines[name] = _line(key)
+            raise Unreadable(_line_number(key), f"line {lines[name]} has the same key: remove one of them")
+        lines[name] = _line_number(key)
         yield lines[name], name, value
 
 
-def _value(node: yaml.Node) -> object:
+def _setting_value(node: yaml.Node) -> object:
+    """Returns a setting's value: None, a string, a list of strings or a dictionary of strings."""
     if isinstance(node, yaml.MappingNode):
-        return {key: _word(value) for _, key, value in _pairs(node)}
+        return {key: _scalar_text(value) for _, key, value in _mapping_entries(node)}
     if isinstance(node, yaml.SequenceNode):
-        return [_word(each) for each in node.value]
-    return None if node.tag == NULL else _word(node)
+        return [_scalar_text(each) for each in node.value]
+    return None if node.tag == NULL else _scalar_text(node)
 
 
-def _word(node: yaml.Node) -> str:
+def _scalar_text(node: yaml.Node) -> str:
+    """Returns a scalar as it was written, or "" for null."""
     if not isinstance(node, yaml.ScalarNode):
-        raise Unreadable(_line(node), "expected a single value here, not a list or a map")
+        raise Unreadable(_line_number(node), "expected a single value here, not a list or a map")
     if node.tag.startswith("!"):
-        raise Unreadable(_line(node), 'a text that starts with "!" needs quotes')
+        raise Unreadable(_line_number(node), 'a text that starts with "!" needs quotes')
     return "" if node.tag == NULL else str(node.value)
 
 
 if __name__ == "__main__":
+    # Garbage collection at exit would only delay the waiting caller.
     skip_last_collections()
     try:
-        json.dump({"entries": entries(sys.stdin.buffer.read())}, sys.stdout)
+        json.dump({"entries": parse_entries(sys.stdin.buffer.read())}, sys.stdout)
     except Unreadable as error:
         json.dump({"line": error.line, "error": error.message}, sys.stdout)

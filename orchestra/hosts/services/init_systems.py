@@ -1,13 +1,19 @@
-"""Finds out what keeps services running on a machine."""
+"""Detects the machine's init system, so that `orchestra service` can manage a master or an agent with it.
 
-from orchestra.hosts.services.layout import Layout
-from orchestra.hosts.services.service import Service
+Where neither systemd nor OpenRC runs, Orchestra's own supervisor process takes their place.
+"""
+
+from orchestra.hosts.services.layout import ServiceLayout
+from orchestra.hosts.services.service import SystemService
 from orchestra.hosts.services.supervised import OpenRcService, SupervisedService
 from orchestra.hosts.services.systemd import SystemdService
 
 
-def service_of(layout: Layout) -> Service:
-    """Returns the Service for the init system that booted the machine, not one that is merely installed."""
+def detect_service(layout: ServiceLayout) -> SystemService:
+    """Returns the service implementation for the init system that has booted the machine.
+
+    An init system that is merely installed does not count. `layout` has the service's paths.
+    """
     # Source: sd_booted(3), openrc(8).
     if (layout.root / "run/systemd/system").is_dir():
         return SystemdService(layout)

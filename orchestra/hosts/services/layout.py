@@ -1,41 +1,57 @@
-"""The paths, time limits and environment of a service. All releases must agree on these paths."""
+"""The paths, time limits and environment of a master or an agent that runs as a system service.
+
+A "role" is one of the two programs: "master" (the control plane) or "agent" (which runs on each node).
+`orchestra service`, `orchestra fleet` and `orchestra doctor` share these definitions. The paths must never
+change, because one release of Orchestra manages the services that another release has installed.
+"""
 
 from pathlib import Path
 
-MASTER, AGENT = ROLES = ("master", "agent")
+MASTER = "master"
+AGENT = "agent"
+# On a machine with both roles, they start in this order.
+ROLES = (MASTER, AGENT)
+# The default data directory of each role.
 DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
-PROGRAMS = "/opt/orchestra"
-# An environment variable that starts with its role's prefix stands for a flag.
-PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"}
+# The folder into which `orchestra fleet` installs releases.
+INSTALL_DIR = "/opt/orchestra"
+# An environment variable that starts with a role's prefix sets a flag of that role: ORCHESTRA_AGENT_NAME.
+FLAG_VARIABLE_PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"}
 
+# A process that sends no watchdog notification (sd_notify) for this long is aborted and restarted.
 WATCHDOG_SECONDS = 60
-# A Raspberry Pi may have a large store to read.
+# How long a process may take to become ready. A Raspberry Pi may have a large store to read.
 START_SECONDS = 300
-# An agent asks for more when its --shutdown-grace-period needs it.
+# How long a process may take to stop. An agent requests more time if its --shutdown-grace-period needs it.
 STOP_SECONDS = 90
-OPEN_FILES = 1 << 20
-# These are lower than any pod's, so that the kernel kills pods first when memory runs out.
+# The limit on open file descriptors (RLIMIT_NOFILE).
+OPEN_FILES_MAX = 1 << 20
+# Each role's oom_score_adj. These are lower than any pod's, so that the kernel kills pods first.
 OOM_SCORES = {"master": -998, "agent": -999}
-# A service gets this fixed environment, whether it is started at boot or from somebody's shell.
+# A service gets this fixed environment, whether it is started at boot or from a user's shell.
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 
 
-class Layout:
-    """The files of one role on the machine whose file system begins at `root`."""
+class ServiceLayout:
+    """The paths of one role's service files. `root` is the file system's root, which tests replace."""
 
     def __init__(self, role: str, root: Path = Path("/")) -> None:
         self.role = role
         self.root = root
         self.name = name = f"orchestra-{role}"
+        # The YAML file with the role's flags.
         self.config = root / f"etc/orchestra/{role}.yaml"
+        # The service's definition for systemd, OpenRC and cron. A machine uses only one of the three.
         self.unit = root / f"etc/systemd/system/{name}.service"
         self.init_script = root / f"etc/init.d/{name}"
         self.cron = root / f"etc/cron.d/{name}"
+        # Only Orchestra's own supervisor, which runs where there is no systemd, uses the remaining files:
+        # its state, its sd_notify socket, and the service's log before and after a rotation.
         self.state = root / f"run/{name}.state"
         self.socket = root / f"run/{name}.notify"
         self.log = root / f"var/log/{name}.log"
         self.old_log = root / f"var/log/{name}.log.1"
 
     def command(self, program: str) -> list[str]:
-        """Returns the command line that the service runs."""
+        """Returns the command line that the service runs. `program` is the path of `orchestra`."""
         return [program, self.role, "--config", str(self.config)]

@@ -1,4 +1,8 @@
-"""Service: a master or an agent that its machine keeps running, whatever the init system."""
+"""The interface through which `orchestra service` manages a master or an agent under any init system.
+
+A "service" here is a system service, not a Kubernetes Service, and its "role" is "master" or "agent".
+`systemd.py` and `supervised.py` have the implementations, and this module also has the helpers they share.
+"""
 
 import os
 import subprocess
@@ -7,13 +11,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.services.layout import ENVIRONMENT, STOP_SECONDS, Layout
+from orchestra.hosts.services.layout import ENVIRONMENT, STOP_SECONDS, ServiceLayout
 
+# The time limit of a command such as `systemctl stop`. It may wait for STOP_SECONDS twice: after SIGTERM, and
+# after SIGKILL.
 _COMMAND_SECONDS = 2.0 * STOP_SECONDS + 30
-_FAILURE_LINES = 15
+# How many lines of the log an error quotes when the service fails to start.
+_FAILURE_LOG_LINES = 15
 
 
-class Status(NamedTuple):
+class ServiceStatus(NamedTuple):
     """The state of a service, as `orchestra service status` reports it."""
 
     # The process id of the master or agent if it runs and is ready, and otherwise 0.
@@ -22,46 +29,52 @@ class Status(NamedTuple):
     text: str
 
 
-class Overdue(OrchestraError):
-    """A command of the init system takes too long."""
+class CommandTimeout(OrchestraError):
+    """A command of the init system has not finished within its time limit."""
 
 
-class Service(ABC):
+class SystemService(ABC):
     """The interface that each init system implements to run a master or an agent.
 
     Every method blocks, and raises OrchestraError or OSError.
     """
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: ServiceLayout) -> None:
         self.layout = layout
 
     @property
     @abstractmethod
-    def definition(self) -> Path:
-        """The file that exists while the service is installed."""
+    def definition_path(self) -> Path:
+        """The unit, init script or cron file of the service. It exists while the service is installed."""
 
     @abstractmethod
     def install(self, program: str) -> str:
-        """Sets the service up to start at each boot. Returns a sentence that tells the user how."""
+        """Sets the service up to run `program`, the path of `orchestra`, at each boot. It does not start it.
+
+        Returns a sentence for the user that names the init system and the file that was written.
+        """
 
     @abstractmethod
     def uninstall(self) -> None:
         """Stops the service, and removes everything but its configuration and data."""
 
     @abstractmethod
-    def start(self, seconds: float, *, anew: bool = False) -> None:
-        """Starts the service, and returns when it is ready. With `anew`, a running one is stopped first."""
+    def start(self, seconds: float, *, restart: bool = False) -> None:
+        """Starts the service, and waits at most `seconds` until it is ready.
+
+        With `restart`, a running service is stopped first.
+        """
 
     @abstractmethod
     def stop(self) -> None:
-        """Stops the service, and returns when it has ended."""
+        """Stops the service, and returns when its process has exited."""
 
     @abstractmethod
     def reload(self) -> None:
-        """Sends SIGHUP to the master or agent."""
+        """Sends SIGHUP to the master or agent, which then reads its configuration file again."""
 
     @abstractmethod
-    def status(self) -> Status:
+    def status(self) -> ServiceStatus:
         """Returns the current state of the service."""
 
     @abstractmethod
@@ -72,41 +85,45 @@ class Service(ABC):
     def follow_command(self, lines: int) -> list[str]:
         """Returns a command that prints the end of the log and then follows it."""
 
-    def _define(self, text: str, mode: int = 0o644) -> None:
+    def _write_definition(self, text: str, mode: int = 0o644) -> None:
         """Writes the definition file if its text differs. The write is atomic, even in a power cut."""
-        path = self.definition
+        path = self.definition_path
         if path.exists() and path.read_bytes() == text.encode():
             return
         path.parent.mkdir(parents=True, exist_ok=True)
-        fresh = path.with_name(f".{path.name}.{os.getpid()}")
+        temporary = path.with_name(f".{path.name}.{os.getpid()}")
         try:
-            with fresh.open("wb") as file:
+            with temporary.open("wb") as file:
                 file.write(text.encode())
                 file.flush()
                 os.fchmod(file.fileno(), mode)
                 os.fsync(file.fileno())
-            fresh.replace(path)
+            temporary.replace(path)
         finally:
-            fresh.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
-    def _start_failed(self, what: str) -> OrchestraError:
+    def _start_error(self, problem: str) -> OrchestraError:
+        """Returns the error for a failed start, with the log's last lines. `problem` follows "the agent"."""
         role = self.layout.role
-        lines = "".join(f"\n  {line}" for line in self.logs(_FAILURE_LINES).splitlines())
+        lines = "".join(f"\n  {line}" for line in self.logs(_FAILURE_LOG_LINES).splitlines())
         ending = f" Its log ends:{lines}" if lines else ""
         return OrchestraError(
-            f"the {role} {what}. It keeps trying until `orchestra service stop {role}`.{ending}"
+            f"the {role} {problem}. It keeps trying until `orchestra service stop {role}`.{ending}"
         )
 
 
-def running(pid: int, *remarks: str) -> Status:
-    """The status of a service that is ready."""
-    return Status(pid, ", ".join(filter(None, (f"running as process {pid}", *remarks))))
+def running_status(pid: int, *remarks: str) -> ServiceStatus:
+    """Returns the status of a service that is ready. Non-empty `remarks` are appended to its text."""
+    return ServiceStatus(pid, ", ".join(filter(None, (f"running as process {pid}", *remarks))))
 
 
-def run(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = True) -> str:
-    """Runs a command apart from the caller's terminal. Returns its output. Raises: OrchestraError."""
+def run_command(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = True) -> str:
+    """Runs a command detached from the caller's terminal, and returns its standard output.
+
+    Raises: CommandTimeout after `seconds`; OrchestraError if it cannot start or, with `check`, if it fails.
+    """
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -118,10 +135,10 @@ def run(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = True) ->
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise Overdue(f"`{' '.join(command)}` has not ended after {seconds:g}s") from None
+        raise CommandTimeout(f"`{' '.join(command)}` has not ended after {seconds:g}s") from None
     except OSError as error:
         raise OrchestraError(f"{command[0]} cannot be run: {error.strerror}") from None
-    if check and done.returncode:
-        said = (done.stderr or done.stdout).strip() or f"exit code {done.returncode}"
-        raise OrchestraError(f"`{' '.join(command)}` failed: {said}")
-    return done.stdout
+    if check and result.returncode:
+        reason = (result.stderr or result.stdout).strip() or f"exit code {result.returncode}"
+        raise OrchestraError(f"`{' '.join(command)}` failed: {reason}")
+    return result.stdout

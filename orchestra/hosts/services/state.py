@@ -1,6 +1,11 @@
-"""The state file that a supervisor writes, and functions that signal and stop the processes it names.
+"""The state file of Orchestra's own service supervisor, and functions that signal the processes named in it.
 
-One release stops the supervisor of another: fields may be added, but never renamed or changed.
+On a machine without systemd, a supervisor process (`supervisor.py`) runs a master or an agent as its child,
+and writes this file. `orchestra service` reads it to report the status, and to stop both processes.
+
+Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
+
+One release stops the supervisor of another, so fields may be added to the file, but never renamed or changed.
 """
 
 import contextlib
@@ -15,42 +20,48 @@ from typing import NamedTuple
 from orchestra.base.errors import OrchestraError
 
 _POLL_SECONDS = 0.02
+# How long to wait for a process to exit after SIGKILL.
 _KILL_SECONDS = 10.0
+# Indexes into the fields of /proc/PID/stat that follow the command's name.
+_THREAD_COUNT_FIELD = 17
+_START_TIME_FIELD = 19
 
 
-class State(NamedTuple):
+class SupervisorState(NamedTuple):
     """The content of a supervisor's state file."""
 
-    # The supervisor's process and its child, each in the form that `identity` returns.
+    # The identities of the supervisor's process and of its child. Each is "" if that process does not run.
     supervisor: str = ""
     child: str = ""
+    # Whether the current child has reported READY=1 through sd_notify.
     is_ready: bool = False
+    # The STATUS text that the child has reported last, such as "serving".
     status: str = ""
-    # How often a child has ended.
+    # How often a child of this supervisor has exited, or could not be started.
     exits: int = 0
 
     def save(self, path: Path) -> None:
         """Replaces the state file atomically. Raises: OSError."""
-        fresh = path.with_suffix(".new")
-        fresh.write_text(json.dumps(self._asdict()))
-        fresh.replace(path)
+        temporary = path.with_suffix(".new")
+        temporary.write_text(json.dumps(self._asdict()))
+        temporary.replace(path)
 
 
-def load_state(path: Path) -> State:
-    """Reads a state file, and blanks the processes in it that have ended."""
+def load_state(path: Path) -> SupervisorState:
+    """Reads a state file. The identities of processes that have exited are replaced by ""."""
     try:
         stored = json.loads(path.read_bytes())
     except (FileNotFoundError, ValueError):
         # A power cut leaves an empty file where /run is on a disk.
-        return State()
-    state = State(**{name: stored[name] for name in State._fields if name in stored})
+        return SupervisorState()
+    state = SupervisorState(**{name: stored[name] for name in SupervisorState._fields if name in stored})
     if not is_alive(state.supervisor):
         state = state._replace(supervisor="")
     return state if is_alive(state.child) else state._replace(child="", is_ready=False)
 
 
-def identity(pid: int) -> str:
-    """Returns a name for a process that no later process with the same pid has, or "" if it has ended.
+def process_identity(pid: int) -> str:
+    """Returns a string that identifies a process even if its pid is reused, or "" if it has exited.
 
     It has the form PID/START/BOOT: the pid, the start time and the boot id. Source: proc(5).
     """
@@ -58,47 +69,54 @@ def identity(pid: int) -> str:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
     except (FileNotFoundError, ProcessLookupError):
         return ""
-    # A zombie's other threads may still hold its locks and ports.
-    if fields[0] in "ZX" and int(fields[17]) <= 1:
+    # The list begins at the third field of proc(5), after the command's name.
+    process_state = fields[0]
+    # A zombie counts as running while it has other threads, because those may still hold its locks and ports.
+    if process_state in "ZX" and int(fields[_THREAD_COUNT_FIELD]) <= 1:
         return ""
-    return f"{pid}/{fields[19]}/{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}"
+    boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    return f"{pid}/{fields[_START_TIME_FIELD]}/{boot_id}"
 
 
-def pid_of(process: str) -> int:
+def pid_of(identity: str) -> int:
     """Returns the pid in a process's identity, or 0 if the identity is empty."""
-    return int(process.partition("/")[0] or 0)
+    return int(identity.partition("/")[0] or 0)
 
 
-def is_alive(process: str) -> bool:
+def is_alive(identity: str) -> bool:
     """Whether the process with this identity runs."""
-    return bool(process) and identity(pid_of(process)) == process
+    return bool(identity) and process_identity(pid_of(identity)) == identity
 
 
-def send(process: str, *signals: int) -> None:
-    """Signals a process, unless it has ended."""
+def send_signals(identity: str, *signals: int) -> None:
+    """Sends signals to the process with this identity, unless it has exited."""
     for number in signals:
-        if is_alive(process):
+        if is_alive(identity):
             with contextlib.suppress(ProcessLookupError):
-                os.kill(pid_of(process), number)
+                os.kill(pid_of(identity), number)
 
 
-def end(process: str, seconds: float) -> None:
-    """Stops a process, and kills it after `seconds`. Raises: OrchestraError."""
-    for number, patience in ((signal.SIGTERM, seconds), (signal.SIGKILL, _KILL_SECONDS)):
-        send(process, number, signal.SIGCONT)
-        if wait_until(lambda: not is_alive(process), patience):
+def stop_process(identity: str, seconds: float) -> None:
+    """Sends SIGTERM to the process with this identity, and SIGKILL if it has not exited after `seconds`.
+
+    Raises: OrchestraError if the process survives both.
+    """
+    for number, timeout in ((signal.SIGTERM, seconds), (signal.SIGKILL, _KILL_SECONDS)):
+        # SIGCONT lets a suspended process handle the signal.
+        send_signals(identity, number, signal.SIGCONT)
+        if wait_until(lambda: not is_alive(identity), timeout):
             return
-    raise OrchestraError(f"process {pid_of(process)} outlives SIGKILL: it may wait for a disk (see dmesg)")
+    raise OrchestraError(f"process {pid_of(identity)} outlives SIGKILL: it may wait for a disk (see dmesg)")
 
 
-def wait_until(holds: Callable[[], object], seconds: float) -> bool:
+def wait_until(condition: Callable[[], object], seconds: float) -> bool:
     """Waits at most `seconds` for a condition, and returns whether it holds.
 
     It polls, because the processes concerned are not children of this one.
     """
-    ends = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() >= ends:
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() >= deadline:
             return False
         time.sleep(_POLL_SECONDS)
     return True

@@ -1,4 +1,9 @@
-"""A service under Orchestra's own supervisor, which cron or OpenRC starts at boot."""
+"""Implements `orchestra service` on machines without systemd.
+
+There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
+OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about
+the supervisor and its child from the supervisor's state file, and control both with signals.
+"""
 
 import fcntl
 import shutil
@@ -8,88 +13,98 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services import supervisor
 from orchestra.hosts.services.definitions import cron_file, openrc_script, program_in
-from orchestra.hosts.services.layout import ENVIRONMENT, Layout
+from orchestra.hosts.services.layout import ENVIRONMENT, ServiceLayout
 from orchestra.hosts.services.log_file import last_lines
-from orchestra.hosts.services.service import Service, Status, run, running
-from orchestra.hosts.services.state import State, end, load_state, pid_of, send, wait_until
-from orchestra.hosts.services.supervisor import Patience
+from orchestra.hosts.services.service import ServiceStatus, SystemService, run_command, running_status
+from orchestra.hosts.services.state import (
+    SupervisorState,
+    load_state,
+    pid_of,
+    send_signals,
+    stop_process,
+    wait_until,
+)
+from orchestra.hosts.services.supervisor import ChildTimeouts
 
-# The extra time in which a supervisor can kill a child that does not stop.
-_MARGIN_SECONDS = 10.0
+# The supervisor gets this much longer to stop than its child, so that it has time to kill the child.
+_STOP_MARGIN_SECONDS = 10.0
 
 
-class SupervisedService(Service):
+class SupervisedService(SystemService):
     """A service on a machine with neither systemd nor OpenRC, which cron starts at boot.
 
-    The supervisor runs the code of the release that started it.
+    A running supervisor is not upgraded: it keeps the code of the Orchestra release that has started it.
     """
 
-    def __init__(self, layout: Layout, patience: Patience | None = None) -> None:
+    def __init__(self, layout: ServiceLayout, timeouts: ChildTimeouts | None = None) -> None:
         super().__init__(layout)
-        self._patience = patience or Patience()
+        self._timeouts = timeouts or ChildTimeouts()
 
     @property
-    def definition(self) -> Path:
+    def definition_path(self) -> Path:
         return self.layout.cron
 
     def install(self, program: str) -> str:
-        self._define(cron_file(self.layout, program))
+        self._write_definition(cron_file(self.layout, program))
         role = self.layout.role
-        boot = f"cron starts it at boot ({self.definition})"
+        boot = f"cron starts it at boot ({self.definition_path})"
         if not _has_cron():
-            boot = f"nothing starts it at boot until cron is installed ({self.definition})"
+            boot = f"nothing starts it at boot until cron is installed ({self.definition_path})"
         return f"no systemd or OpenRC: Orchestra's own supervisor keeps the {role} running, and {boot}"
 
     def uninstall(self) -> None:
         self.stop()
-        for path in (self.layout.log, self.layout.old_log, self.definition):
+        for path in (self.layout.log, self.layout.old_log, self.definition_path):
             path.unlink(missing_ok=True)
 
-    def start(self, seconds: float, *, anew: bool = False) -> None:
-        # Of two commands at once, only one starts a supervisor.
-        with self.definition.open("rb") as lock:
+    def start(self, seconds: float, *, restart: bool = False) -> None:
+        # The lock keeps two concurrent commands from each starting a supervisor.
+        with self.definition_path.open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             state = self._state()
             exits = state.exits
-            if anew or not state.supervisor or (exits and not state.child):
-                # The definition is read first, so that a damaged one stops nothing.
+            is_in_backoff = exits > 0 and not state.child
+            if restart or not state.supervisor or is_in_backoff:
+                # Read the definition file first, so that the service is not stopped if that file is damaged.
                 program = self._program()
                 self.stop()
-                self._launch(program, seconds)
+                self._start_supervisor(program, seconds)
                 exits = 0
         self._wait_ready(exits, seconds)
 
     def _wait_ready(self, exits: int, seconds: float) -> None:
+        """Waits until the child is ready. It fails once the state's count of exits exceeds `exits`."""
+
         def is_ready() -> bool:
             state = self._state()
             if not state.supervisor:
                 raise OrchestraError(f"the {self.layout.role} was stopped before it was ready")
             if state.exits > exits and not state.is_ready:
-                raise self._start_failed("ended before it was ready")
+                raise self._start_error("ended before it was ready")
             return state.is_ready
 
         if not wait_until(is_ready, seconds):
-            raise self._start_failed(f"is not ready after {seconds:g}s")
+            raise self._start_error(f"is not ready after {seconds:g}s")
 
     def stop(self) -> None:
-        end(self._state().supervisor, self._patience.stop + _MARGIN_SECONDS)
+        stop_process(self._state().supervisor, self._timeouts.stop + _STOP_MARGIN_SECONDS)
         # A supervisor that was killed leaves its child behind.
-        end(self._state().child, self._patience.stop)
+        stop_process(self._state().child, self._timeouts.stop)
         self.layout.socket.unlink(missing_ok=True)
         self.layout.state.unlink(missing_ok=True)
 
     def reload(self) -> None:
-        send(self._state().child, signal.SIGHUP)
+        send_signals(self._state().child, signal.SIGHUP)
 
-    def status(self) -> Status:
+    def status(self) -> ServiceStatus:
         state = self._state()
         if state.is_ready:
             restarts = f"restarts: {state.exits}" if state.exits else ""
-            alone = "" if state.supervisor else "but its supervisor is gone: restart it"
-            return running(pid_of(state.child), state.status, restarts, alone)
+            orphaned = "" if state.supervisor else "but its supervisor is gone: restart it"
+            return running_status(pid_of(state.child), state.status, restarts, orphaned)
         if state.child:
-            return Status(0, "starting")
-        return Status(0, "about to start again" if state.supervisor else "stopped")
+            return ServiceStatus(0, "starting")
+        return ServiceStatus(0, "about to start again" if state.supervisor else "stopped")
 
     def logs(self, lines: int) -> str:
         return last_lines(self.layout, lines)
@@ -98,21 +113,22 @@ class SupervisedService(Service):
         return ["tail", "-F", "-n", str(lines) if lines >= 0 else "+1", str(self.layout.log)]
 
     def foreground_command(self) -> list[str]:
-        """The command that runs a supervisor which does not detach."""
-        return supervisor.command(self.layout, self._program(), self._patience, detach=False)
+        """Returns the command that runs a supervisor in the foreground, as OpenRC needs it."""
+        return supervisor.supervisor_command(self.layout, self._program(), self._timeouts, detach=False)
 
-    def _launch(self, program: str, seconds: float) -> None:
-        """Starts a supervisor, and returns when the state file names it."""
-        run(*supervisor.command(self.layout, program, self._patience, detach=True))
+    def _start_supervisor(self, program: str, seconds: float) -> None:
+        """Starts a supervisor, and returns when it has written its state file."""
+        run_command(*supervisor.supervisor_command(self.layout, program, self._timeouts, detach=True))
 
-    def _state(self) -> State:
+    def _state(self) -> SupervisorState:
         return load_state(self.layout.state)
 
     def _program(self) -> str:
-        if program := program_in(self.definition.read_text(errors="replace")):
+        """Returns the path of the `orchestra` executable that the definition file names."""
+        if program := program_in(self.definition_path.read_text(errors="replace")):
             return program
         raise OrchestraError(
-            f"{self.definition} names no program: run `orchestra service install {self.layout.role}`"
+            f"{self.definition_path} names no program: run `orchestra service install {self.layout.role}`"
         )
 
 
@@ -123,32 +139,34 @@ class OpenRcService(SupervisedService):
     """
 
     @property
-    def definition(self) -> Path:
+    def definition_path(self) -> Path:
         return self.layout.init_script
 
     def install(self, program: str) -> str:
-        self._define(openrc_script(self.layout, program), 0o755)
-        run("rc-update", "add", self.layout.name, "default")
-        # OpenRC compares times in whole seconds, and may miss the new script's order.
-        run("rc-update", "--update")
-        return f"OpenRC keeps the {self.layout.role} running and starts it at boot ({self.definition})"
+        self._write_definition(openrc_script(self.layout, program), 0o755)
+        run_command("rc-update", "add", self.layout.name, "default")
+        # Force a rebuild of OpenRC's dependency cache. OpenRC compares modification times in whole seconds,
+        # and may otherwise miss the new script.
+        run_command("rc-update", "--update")
+        return f"OpenRC keeps the {self.layout.role} running and starts it at boot ({self.definition_path})"
 
     def uninstall(self) -> None:
         for link in self.layout.root.glob(f"etc/runlevels/*/{self.layout.name}"):
-            run("rc-update", "del", self.layout.name, link.parent.name)
+            run_command("rc-update", "del", self.layout.name, link.parent.name)
         super().uninstall()
 
     def stop(self) -> None:
-        if self.definition.exists():
-            run("rc-service", self.layout.name, "stop")
+        if self.definition_path.exists():
+            run_command("rc-service", self.layout.name, "stop")
         super().stop()
 
-    def _launch(self, program: str, seconds: float) -> None:
-        run("rc-service", self.layout.name, "start")
-        # A program that is too broken to start a supervisor says why only here.
-        run(program, "service", "supervise", "--help")
+    def _start_supervisor(self, program: str, seconds: float) -> None:
+        run_command("rc-service", self.layout.name, "start")
+        # OpenRC discards the error of a program that is too broken to start a supervisor. Running the
+        # program directly brings that error to the user.
+        run_command(program, "service", "supervise", "--help")
         if not wait_until(lambda: self._state().supervisor, seconds):
-            raise self._start_failed(f"has not been started by OpenRC after {seconds:g}s")
+            raise self._start_error(f"has not been started by OpenRC after {seconds:g}s")
 
 
 def _has_cron() -> bool:

@@ -1,7 +1,11 @@
-"""The process that keeps a master or an agent running where there is no systemd.
+"""The supervisor process, which keeps a master or an agent running on a machine without systemd.
 
-It listens to sd_notify(3) as systemd does. It signals only its child, so that pods run on. It loads all its
-code at the start, and little: no asyncio, and nothing outside the standard library.
+It runs the master or agent as its only child, writes the child's output to a log file, and restarts the child
+when it exits or hangs. Like systemd, it learns of readiness and liveness through sd_notify(3). It signals
+only the child itself, so that pods keep running. `supervised.py` starts it, and reads its state file.
+
+It imports all its code at the start, so that an upgrade cannot change it while it runs. To stay small, it
+uses no asyncio and no third-party library.
 """
 
 import contextlib
@@ -20,100 +24,115 @@ from typing import NamedTuple
 from orchestra.hosts.services.layout import (
     ENVIRONMENT,
     OOM_SCORES,
-    OPEN_FILES,
+    OPEN_FILES_MAX,
     START_SECONDS,
     STOP_SECONDS,
     WATCHDOG_SECONDS,
-    Layout,
+    ServiceLayout,
 )
-from orchestra.hosts.services.log_file import LogFile
-from orchestra.hosts.services.state import State, end, identity, load_state
+from orchestra.hosts.services.log_file import ServiceLog
+from orchestra.hosts.services.state import SupervisorState, load_state, process_identity, stop_process
 
-_FIRST_PAUSE_SECONDS = 0.25
-_PAUSE_MAX_SECONDS = 10.0
-# After a child has run this long, the pause before a restart is reset to the shortest.
-_STEADY_SECONDS = 30.0
+# The delay before a restart doubles from the first value up to the second.
+_FIRST_RESTART_DELAY_SECONDS = 0.25
+_RESTART_DELAY_MAX_SECONDS = 10.0
+# After a child has run this long, the delay before its restart is the shortest again.
+_BACKOFF_RESET_SECONDS = 30.0
+# How long a child may take to exit after SIGABRT, before it gets SIGKILL.
 _ABORT_SECONDS = 5.0
-_TURN_SECONDS = 15.0
-# One read takes as much as a pipe can hold.
+# The longest single wait for events. It bounds how much of a machine's freeze counts against the child.
+_WAIT_MAX_SECONDS = 15.0
+# This is at least a pipe's capacity, so that one read takes all pending output.
 _READ_BYTES = 1 << 20
 
 
-class Patience(NamedTuple):
+class ChildTimeouts(NamedTuple):
     """The time limits of a supervisor's child, in seconds."""
 
     # How long it may take to become ready.
     start: float = START_SECONDS
-    # How long it may go without a sign of life.
+    # How long it may go without a watchdog notification, once it is ready.
     watchdog: float = WATCHDOG_SECONDS
     # How long it may take to stop.
     stop: float = STOP_SECONDS
 
 
-def next_pause(last_pause: float, ran_seconds: float) -> float:
-    """The seconds until a child that has ended is started again."""
-    doubled = 0.0 if ran_seconds >= _STEADY_SECONDS else 2 * last_pause
-    return min(max(doubled, _FIRST_PAUSE_SECONDS), _PAUSE_MAX_SECONDS)
+def next_restart_delay(last_delay: float, ran_seconds: float) -> float:
+    """Returns the seconds to wait before restarting a child, given the previous delay and its uptime."""
+    doubled = 0.0 if ran_seconds >= _BACKOFF_RESET_SECONDS else 2 * last_delay
+    return min(max(doubled, _FIRST_RESTART_DELAY_SECONDS), _RESTART_DELAY_MAX_SECONDS)
 
 
-class Supervisor:
-    """Runs a master or an agent as its child, and restarts it whenever it ends or hangs, until SIGTERM."""
+class ServiceSupervisor:
+    """Runs a master or an agent as its child, and restarts it whenever it exits or hangs, until SIGTERM."""
 
-    def __init__(self, layout: Layout, program: str, patience: Patience) -> None:
+    def __init__(self, layout: ServiceLayout, program: str, timeouts: ChildTimeouts) -> None:
         self._layout = layout
         self._program = program
-        self._patience = patience
-        self._log = LogFile(layout)
-        self._state = State(supervisor=identity(os.getpid()))
+        self._timeouts = timeouts
+        self._log = ServiceLog(layout)
+        self._state = SupervisorState(supervisor=process_identity(os.getpid()))
         self._child: subprocess.Popen[bytes] | None = None
-        self._is_stopping = self._is_aborted = False
-        # Seconds until the child is overdue or, without one, until the next is started.
-        self._left = 0.0
-        self._pause = self._started = 0.0
+        # Whether SIGTERM or SIGINT has arrived. The supervisor then exits as soon as it has no child.
+        self._is_stopping = False
+        # Whether the current child has got SIGABRT for missing a deadline.
+        self._is_aborted = False
+        # The seconds until the child's next deadline: to be ready, to notify the watchdog, or to exit. While
+        # there is no child, the seconds until the next one is started.
+        self._seconds_left = 0.0
+        # The delay before the latest restart, in seconds.
+        self._restart_delay = 0.0
+        # When the latest child was started, on the monotonic clock.
+        self._started_at = 0.0
+        # The read end and the write end of the pipe for the standard output and error of every child.
         self._output, self._child_output = os.pipe()
         os.set_blocking(self._output, False)
         self._signals = _signal_pipe()
-        self._messages = _listen(layout.socket)
+        self._notify_socket = _listen(layout.socket)
         self._state.save(layout.state)
 
     def run(self) -> None:
-        """Supervises until a signal has told it to stop and the child has ended."""
+        """Supervises until SIGTERM or SIGINT has arrived and the child has exited."""
         while self._child is not None or not self._is_stopping:
-            if self._left > 0:
-                self._turn()
+            if self._seconds_left > 0:
+                self._handle_events()
             elif self._child is None:
-                self._start()
+                self._start_child()
             else:
-                self._overdue(self._child)
-        self._messages.close()
+                self._handle_missed_deadline(self._child)
+        self._notify_socket.close()
         self._layout.socket.unlink(missing_ok=True)
         self._layout.state.unlink(missing_ok=True)
 
-    def _turn(self) -> None:
-        seconds = min(self._left, _TURN_SECONDS)
+    def _handle_events(self) -> None:
+        """Waits once for output, a notification or a signal, and handles what has arrived."""
+        seconds = min(self._seconds_left, _WAIT_MAX_SECONDS)
         began = time.monotonic()
-        readable = select.select([self._output, self._signals, self._messages.fileno()], [], [], seconds)[0]
-        # Time in which the whole machine stood still does not count against the child.
-        self._left -= min(time.monotonic() - began, seconds)
+        readable = select.select(
+            [self._output, self._signals, self._notify_socket.fileno()], [], [], seconds
+        )[0]
+        # If the whole machine was frozen, the wait took longer than asked. That excess is not the child's
+        # fault.
+        self._seconds_left -= min(time.monotonic() - began, seconds)
         code = self._child.poll() if self._child else None
         with contextlib.suppress(BlockingIOError):
             self._log.write(os.read(self._output, _READ_BYTES))
-        if self._messages.fileno() in readable:
-            self._hear(self._messages.recv(4096).decode(errors="replace"))
+        if self._notify_socket.fileno() in readable:
+            self._handle_notification(self._notify_socket.recv(4096).decode(errors="replace"))
         if self._signals in readable:
-            # One signal is read in each turn, so that a SIGCHLD is consumed only after the child has been
-            # polled.
-            self._signalled(os.read(self._signals, 1)[0])
+            # Read only one signal, which arrived before the poll above. A later SIGCHLD stays in the pipe, so
+            # that the next wait returns at once and the exit is not missed.
+            self._handle_signal(os.read(self._signals, 1)[0])
         if code is not None:
-            self._ended(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")
+            self._handle_exit(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")
 
-    def _start(self) -> None:
-        self._started = time.monotonic()
-        self._left = self._patience.start
+    def _start_child(self) -> None:
+        self._started_at = time.monotonic()
+        self._seconds_left = self._timeouts.start
         self._is_aborted = False
-        manager = {
+        notify_variables = {
             "NOTIFY_SOCKET": str(self._layout.socket),
-            "WATCHDOG_USEC": str(int(self._patience.watchdog * 1e6)),
+            "WATCHDOG_USEC": str(int(self._timeouts.watchdog * 1e6)),
         }
         try:
             self._child = subprocess.Popen(
@@ -121,68 +140,75 @@ class Supervisor:
                 stdin=subprocess.DEVNULL,
                 stdout=self._child_output,
                 stderr=self._child_output,
-                env=ENVIRONMENT | manager,
+                env=ENVIRONMENT | notify_variables,
                 start_new_session=True,
             )
         except OSError as error:
-            self._ended(f"cannot be run ({self._program}: {error.strerror})")
+            self._handle_exit(f"cannot be run ({self._program}: {error.strerror})")
             return
-        self._log.say(f"started the {self._layout.role} pid={self._child.pid}")
-        self._publish(self._state._replace(child=identity(self._child.pid)))
+        self._log.write_message(f"started the {self._layout.role} pid={self._child.pid}")
+        self._set_state(self._state._replace(child=process_identity(self._child.pid)))
 
-    def _ended(self, how: str) -> None:
+    def _handle_exit(self, how: str) -> None:
+        """Logs that the child has exited or could not start, as `how` describes, and schedules a restart."""
         self._child = None
-        self._left = self._pause = next_pause(self._pause, time.monotonic() - self._started)
-        again = "" if self._is_stopping else f": it starts again in {self._pause:g}s"
-        self._log.say(f"the {self._layout.role} {how}{again}")
-        self._publish(State(self._state.supervisor, exits=self._state.exits + 1))
+        self._seconds_left = self._restart_delay = next_restart_delay(
+            self._restart_delay, time.monotonic() - self._started_at
+        )
+        again = "" if self._is_stopping else f": it starts again in {self._restart_delay:g}s"
+        self._log.write_message(f"the {self._layout.role} {how}{again}")
+        self._set_state(SupervisorState(self._state.supervisor, exits=self._state.exits + 1))
 
-    def _overdue(self, child: subprocess.Popen[bytes]) -> None:
+    def _handle_missed_deadline(self, child: subprocess.Popen[bytes]) -> None:
+        """Aborts a child that has missed its deadline, or kills it if it was already meant to exit."""
         if self._is_stopping or self._is_aborted:
-            self._log.say(f"the {self._layout.role} does not stop: killing it")
+            self._log.write_message(f"the {self._layout.role} does not stop: killing it")
             child.kill()
-            self._left = math.inf
+            self._seconds_left = math.inf
             return
         fault = "gives no sign of life" if self._state.is_ready else "does not get ready"
-        self._log.say(f"the {self._layout.role} {fault}: aborting it")
+        self._log.write_message(f"the {self._layout.role} {fault}: aborting it")
+        # On SIGABRT the child logs a traceback of each thread. SIGCONT wakes it if it is suspended.
         child.send_signal(signal.SIGABRT)
         child.send_signal(signal.SIGCONT)
         self._is_aborted = True
-        self._left = _ABORT_SECONDS
+        self._seconds_left = _ABORT_SECONDS
 
-    def _hear(self, message: str) -> None:
+    def _handle_notification(self, message: str) -> None:
+        """Handles an sd_notify message. A ready child repeats its status in each watchdog notification."""
         if self._child is None or self._is_aborted:
             return
-        said = dict(line.partition("=")[::2] for line in message.splitlines())
+        fields = dict(line.partition("=")[::2] for line in message.splitlines())
         if self._is_stopping:
-            more_us = said.get("EXTEND_TIMEOUT_USEC", "")
-            if more_us.isdecimal():
-                self._left = max(self._left, int(more_us) / 1e6)
-        elif self._state.is_ready or said.get("READY") == "1":
-            self._left = self._patience.watchdog
-            self._publish(self._state._replace(is_ready=True, status=said.get("STATUS", "")))
+            extension_us = fields.get("EXTEND_TIMEOUT_USEC", "")
+            if extension_us.isdecimal():
+                self._seconds_left = max(self._seconds_left, int(extension_us) / 1e6)
+        elif self._state.is_ready or fields.get("READY") == "1":
+            self._seconds_left = self._timeouts.watchdog
+            self._set_state(self._state._replace(is_ready=True, status=fields.get("STATUS", "")))
 
-    def _signalled(self, number: int) -> None:
+    def _handle_signal(self, number: int) -> None:
         if number in (signal.SIGTERM, signal.SIGINT) and not self._is_stopping:
             self._is_stopping = True
-            self._left = self._patience.stop
+            self._seconds_left = self._timeouts.stop
             if self._child is not None:
                 self._child.terminate()
                 self._child.send_signal(signal.SIGCONT)
         elif number == signal.SIGHUP and self._child is not None and self._state.is_ready:
             self._child.send_signal(number)
 
-    def _publish(self, state: State) -> None:
+    def _set_state(self, state: SupervisorState) -> None:
+        """Sets the state, and writes it to the state file if it has changed."""
         if state != self._state:
             self._state = state
             try:
                 state.save(self._layout.state)
             except OSError as error:
-                self._log.say(f"cannot write {self._layout.state}: {error.strerror}")
+                self._log.write_message(f"cannot write {self._layout.state}: {error.strerror}")
 
 
 def _signal_pipe() -> int:
-    """A descriptor that yields a byte for each signal."""
+    """Installs the signal handlers. Returns a file descriptor from which each signal's number can be read."""
     reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.set_wakeup_fd(writer)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
@@ -198,50 +224,61 @@ def _listen(path: Path) -> socket.socket:
     return listener
 
 
-def _settle(layout: Layout) -> None:
-    """Sets what the child inherits. A container may forbid the limits: the service runs without them too."""
+def _configure_process(layout: ServiceLayout) -> None:
+    """Sets the working directory, umask, limits and OOM score that the child inherits.
+
+    Inside a container, raising the limits may be forbidden. The service then runs with the present ones.
+    """
     os.chdir("/")
     os.umask(0o022)
-    # The watchdog would otherwise leave a core file, with keys in it.
+    # The watchdog's SIGABRT would otherwise leave a core file, which would contain private keys.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     for path in (layout.state, layout.log):
         path.parent.mkdir(parents=True, exist_ok=True)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORES[layout.role]))
     with contextlib.suppress(ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES_MAX, OPEN_FILES_MAX))
 
 
-def command(layout: Layout, program: str, patience: Patience, *, detach: bool) -> list[str]:
-    """The command that runs this release's supervisor."""
+def supervisor_command(
+    layout: ServiceLayout, program: str, timeouts: ChildTimeouts, *, detach: bool
+) -> list[str]:
+    """Returns the command that starts a supervisor with the code of this Orchestra release.
+
+    `program` is the path of the `orchestra` executable that the supervisor runs as its child.
+    """
+    # Python starts without site-packages (-S), so the command adds the folder that contains `orchestra`.
     code = f"import sys; sys.path.append(sys.argv[1]); from {__name__} import main; main(*sys.argv[2:])"
     packages = Path(__file__).resolve().parents[3]
-    words = (packages, layout.role, layout.root, program, "detach" if detach else "stay", *patience)
-    return [sys.executable, "-ISB", "-X", "utf8", "-c", code, *map(str, words)]
+    arguments = (packages, layout.role, layout.root, program, "detach" if detach else "stay", *timeouts)
+    return [sys.executable, "-ISB", "-X", "utf8", "-c", code, *map(str, arguments)]
 
 
 def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
-    """Runs the supervisor in the process that `command` starts.
+    """Runs the supervisor, with the arguments that `supervisor_command` passes.
 
-    A supervisor that detaches closes its output as soon as its state file names it.
+    `mode` is "detach" to fork into the background, or "stay". A detached supervisor closes its standard
+    streams once it has written its state file, which is how the caller knows that it has started. `seconds`
+    are the fields of `ChildTimeouts`.
     """
-    layout = Layout(role, Path(root))
-    patience = Patience(*map(float, seconds))
+    layout = ServiceLayout(role, Path(root))
+    timeouts = ChildTimeouts(*map(float, seconds))
     former = load_state(layout.state)
     if former.supervisor:
         sys.exit(f"error: the {role} has a supervisor already: see orchestra service status {role}")
-    # The child of a supervisor that was killed has lost its log and its watchdog.
-    end(former.child, patience.stop)
-    _settle(layout)
+    # If the former supervisor was killed, its child still runs, but without a log and a watchdog. Replace it.
+    stop_process(former.child, timeouts.stop)
+    _configure_process(layout)
     if mode == "detach" and os.fork():
         os._exit(0)
-    supervisor = Supervisor(layout, program, patience)
+    supervisor = ServiceSupervisor(layout, program, timeouts)
     if mode == "detach":
-        with open(os.devnull, "r+b") as nothing:
+        with open(os.devnull, "r+b") as null_device:
             for descriptor in (0, 1, 2):
-                os.dup2(nothing.fileno(), descriptor)
+                os.dup2(null_device.fileno(), descriptor)
     try:
         supervisor.run()
     except Exception as error:
-        LogFile(layout).say(f"the supervisor has failed: {error!r}")
+        ServiceLog(layout).write_message(f"the supervisor has failed: {error!r}")
         raise

@@ -1,92 +1,104 @@
-"""A service as a unit of systemd."""
+"""Implements `orchestra service` on machines with systemd, where a master or an agent runs as a unit."""
 
 from collections.abc import Mapping
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services.definitions import systemd_unit
-from orchestra.hosts.services.service import Overdue, Service, Status, run, running
+from orchestra.hosts.services.service import (
+    CommandTimeout,
+    ServiceStatus,
+    SystemService,
+    run_command,
+    running_status,
+)
 
 _PROPERTIES = "ActiveState,SubState,MainPID,StatusText,Result,NRestarts"
 
 
-def status_of(unit: Mapping[str, str]) -> Status:
-    """Returns the Status of a unit, from the properties that `systemctl show` prints.
+def status_of(unit: Mapping[str, str]) -> ServiceStatus:
+    """Returns the status of a unit, given the properties that `systemctl show` prints.
 
     Source: org.freedesktop.systemd1(5).
     """
     state = unit["ActiveState"]
     restarts = int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
-        return running(int(unit["MainPID"]), unit["StatusText"], f"restarts: {restarts}" if restarts else "")
+        return running_status(
+            int(unit["MainPID"]), unit["StatusText"], f"restarts: {restarts}" if restarts else ""
+        )
     if "auto-restart" in unit["SubState"]:
-        return Status(0, f"about to start again: it has ended ({unit['Result']})")
-    return Status(0, {"activating": "starting", "deactivating": "stopping"}.get(state, "stopped"))
+        return ServiceStatus(0, f"about to start again: it has ended ({unit['Result']})")
+    return ServiceStatus(0, {"activating": "starting", "deactivating": "stopping"}.get(state, "stopped"))
 
 
-class SystemdService(Service):
+class SystemdService(SystemService):
     """A service that systemd runs, controlled through systemctl and journalctl."""
 
     @property
-    def definition(self) -> Path:
+    def definition_path(self) -> Path:
         return self.layout.unit
 
     def install(self, program: str) -> str:
-        self._define(systemd_unit(self.layout, program))
-        # This also has systemd read the file.
-        self._ask("enable")
-        return f"systemd keeps the {self.layout.role} running and starts it at boot ({self.definition})"
+        self._write_definition(systemd_unit(self.layout, program))
+        # `enable` also makes systemd reload its unit files.
+        self._systemctl("enable")
+        return f"systemd keeps the {self.layout.role} running and starts it at boot ({self.definition_path})"
 
     def uninstall(self) -> None:
-        if self.definition.exists():
+        if self.definition_path.exists():
             self.stop()
-            self._ask("disable", "--no-reload")
-            self.definition.unlink()
-            run("systemctl", "daemon-reload")
+            self._systemctl("disable", "--no-reload")
+            self.definition_path.unlink()
+            run_command("systemctl", "daemon-reload")
 
-    def start(self, seconds: float, *, anew: bool = False) -> None:
+    def start(self, seconds: float, *, restart: bool = False) -> None:
         try:
-            run("systemctl", "restart" if anew else "start", self.definition.name, seconds=seconds)
-        except Overdue:
-            raise self._start_failed(f"is not ready after {seconds:g}s") from None
+            run_command(
+                "systemctl", "restart" if restart else "start", self.definition_path.name, seconds=seconds
+            )
+        except CommandTimeout:
+            raise self._start_error(f"is not ready after {seconds:g}s") from None
         except OrchestraError as error:
-            # Without these words systemd has not even tried to start the unit, and its error says why.
+            # An error without "Job for" means that systemd has not even tried to start the unit. The log has
+            # nothing to add then, so systemctl's own error is passed on.
             if "Job for" not in str(error):
                 raise
-            run("journalctl", "--sync", check=False)
-            raise self._start_failed("ended before it was ready") from None
+            run_command("journalctl", "--sync", check=False)
+            raise self._start_error("ended before it was ready") from None
 
     def stop(self) -> None:
-        if self.definition.exists():
-            self._ask("stop")
-            if self._show()["ActiveState"] == "failed":
-                self._ask("reset-failed")
+        if self.definition_path.exists():
+            self._systemctl("stop")
+            if self._properties()["ActiveState"] == "failed":
+                self._systemctl("reset-failed")
 
     def reload(self) -> None:
-        self._ask("reload")
+        self._systemctl("reload")
 
-    def status(self) -> Status:
-        return status_of(self._show())
+    def status(self) -> ServiceStatus:
+        return status_of(self._properties())
 
     def logs(self, lines: int) -> str:
-        return run(*self._journal(lines))
+        return run_command(*self._journal_command(lines))
 
     def follow_command(self, lines: int) -> list[str]:
-        return [*self._journal(lines), "--follow"]
+        return [*self._journal_command(lines), "--follow"]
 
-    def _journal(self, lines: int) -> list[str]:
+    def _journal_command(self, lines: int) -> list[str]:
         count = lines if lines >= 0 else "all"
         return [
             "journalctl",
-            f"--unit={self.definition.name}",
+            f"--unit={self.definition_path.name}",
             f"--lines={count}",
             "--output=cat",
             "--no-pager",
         ]
 
-    def _show(self) -> dict[str, str]:
-        lines = self._ask("show", f"--property={_PROPERTIES}").splitlines()
+    def _properties(self) -> dict[str, str]:
+        lines = self._systemctl("show", f"--property={_PROPERTIES}").splitlines()
         return dict(line.partition("=")[::2] for line in lines)
 
-    def _ask(self, *words: str) -> str:
-        return run("systemctl", *words, self.definition.name)
+    def _systemctl(self, *arguments: str) -> str:
+        """Runs systemctl with these arguments on the service's unit, and returns its output."""
+        return run_command("systemctl", *arguments, self.definition_path.name)

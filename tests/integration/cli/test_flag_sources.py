@@ -9,7 +9,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import FlagSources, check_values
 from orchestra.cli.flags import GLOBALS, parse
-from orchestra.hosts.services.flag_file import entries
+from orchestra.hosts.services.flag_file import parse_entries
 from orchestra.objects.syntax.tree import Unreadable
 
 ROLES = {"agent": agent, "master": master_flags}
@@ -97,7 +97,7 @@ def test_an_error_has_its_line_and_no_secret(role, text, message):
 )
 def test_what_is_no_setting_is_refused(line):
     with pytest.raises(Unreadable) as caught:
-        entries(f"v: 1\n{line}")
+        parse_entries(f"v: 1\n{line}")
     assert caught.value.line == 2
     assert "s3cr" not in caught.value.message
 

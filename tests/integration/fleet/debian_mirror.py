@@ -10,7 +10,7 @@ from pathlib import Path
 
 from orchestra.base.system.haproxy import find_haproxy
 from orchestra.base.system.portability import processor
-from orchestra.hosts.debian.archive import Archive
+from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import ARCHITECTURES
 from tests.unit.hosts.debian.signing import clear_signed, key
 
@@ -37,7 +37,7 @@ def _deb(files: dict[str, bytes | str]) -> bytes:
 class Mirror:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.archive = Archive((folder / "debian").as_uri(), [key().public_key()])
+        self.archive = DebianArchive((folder / "debian").as_uri(), [key().public_key()])
         (program,) = find_haproxy().command
         self._program = Path(program).read_bytes()
         libraries: dict[str, bytes | str] = {}

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import processor
-from orchestra.hosts.debian.archive import Archive
+from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.inventory.files import Host
@@ -61,7 +61,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
                 await bring_haproxy(Bundles(cache=cache, say=fleet.say, debian=archive), remote)
                 return out.getvalue()[before:]
 
-            away = Archive((tmp_path / "away").as_uri())
+            away = DebianArchive((tmp_path / "away").as_uri())
             assert await bring(away) == ""
             run("for each in $(which -a haproxy); do echo 'echo HA-Proxy version 2.2' >$each; done")
             assert "warning: it gets no HAProxy, so it serves no Ingress" in await bring(away)
@@ -104,10 +104,10 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
     async with TestServer(app) as server:
         served = replace(mirror.archive, url=f"http://user:sesame@127.0.0.1:{server.port}/debian")
         for archive, why in (
-            (Archive(served.url), r"http://127\S+/InRelease lacks Debian's signature"),
-            (Archive(served.url.replace("debian", "endless")), "has more than 4194304 bytes"),
-            (Archive(f"{served.url}/other"), "answers with status 404"),
-            (Archive("mirror.example"), "ORCHESTRA_DEBIAN_MIRROR must be a URL"),
+            (DebianArchive(served.url), r"http://127\S+/InRelease lacks Debian's signature"),
+            (DebianArchive(served.url.replace("debian", "endless")), "has more than 4194304 bytes"),
+            (DebianArchive(f"{served.url}/other"), "answers with status 404"),
+            (DebianArchive("mirror.example"), "ORCHESTRA_DEBIAN_MIRROR must be a URL"),
         ):
             with pytest.raises(OrchestraError, match=why):
                 await haproxy(archive)
@@ -132,7 +132,7 @@ async def test_up_downloads_haproxy_for_its_user_or_says_what_to_install(mirror,
 
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(finding, "SYSTEM_FOLDERS", ())
-    failing = OwnHAProxy(said.append, Archive((tmp_path / "away").as_uri()))
+    failing = OwnHAProxy(said.append, DebianArchive((tmp_path / "away").as_uri()))
     assert [await failing.provide(), await failing.provide()] == [False, False]
     assert sum("install the distribution's package haproxy" in line for line in said) == 1
 

@@ -13,10 +13,18 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.services.layout import Layout
-from orchestra.hosts.services.state import State, identity, is_alive, load_state, pid_of, send, wait_until
+from orchestra.hosts.services.layout import ServiceLayout
+from orchestra.hosts.services.state import (
+    SupervisorState,
+    is_alive,
+    load_state,
+    pid_of,
+    process_identity,
+    send_signals,
+    wait_until,
+)
 from orchestra.hosts.services.supervised import SupervisedService
-from orchestra.hosts.services.supervisor import Patience
+from orchestra.hosts.services.supervisor import ChildTimeouts
 from tests.waiting import DEADLINE_SECONDS
 
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
@@ -45,12 +53,12 @@ def install(tmp_path: Path) -> Iterator[Install]:
     scripted.chmod(0o755)
     # The path of a socket has to be short.
     with tempfile.TemporaryDirectory() as root:
-        layout = Layout("master", Path(root))
+        layout = ServiceLayout("master", Path(root))
         layout.config.parent.mkdir(parents=True)
 
-        def install(config: str, program: str = str(scripted), **patience: float) -> SupervisedService:
+        def install(config: str, program: str = str(scripted), **timeouts: float) -> SupervisedService:
             layout.config.write_text(config)
-            service = SupervisedService(layout, Patience(**patience))
+            service = SupervisedService(layout, ChildTimeouts(**timeouts))
             service.install(program)
             return service
 
@@ -78,13 +86,13 @@ def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None
     assert "PATH=" in log
     assert not any(name in log for name in ("NOTIFY_SOCKET", "WATCHDOG", "from-the-shell"))
 
-    send(first.child, signal.SIGKILL)
+    send_signals(first.child, signal.SIGKILL)
     assert wait_until(lambda: "fine, restarts: 1" in service.status().text, DEADLINE_SECONDS)
 
     second = load_state(layout.state)
     # As a later release may write it.
     layout.state.write_text(json.dumps({**second._asdict(), "unheard_of": 1}))
-    service.start(DEADLINE_SECONDS, anew=True)
+    service.start(DEADLINE_SECONDS, restart=True)
     third = load_state(layout.state)
     assert third.is_ready
     assert not is_alive(second.supervisor)
@@ -99,7 +107,7 @@ def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_crash_at_the_start_is_reported_and_tried_again(install: Install) -> None:
     service = install("print('no such disk'); os._exit(7)")
     with pytest.raises(OrchestraError, match=r"(?s)no such disk.*exited with code 7"):
-        service.start(DEADLINE_SECONDS, anew=True)
+        service.start(DEADLINE_SECONDS, restart=True)
     mended = service.layout.config.with_suffix(".new")
     mended.write_text(READY)
     mended.replace(service.layout.config)
@@ -128,8 +136,8 @@ def test_the_watchdog_ends_a_blocked_loop_but_not_its_children(install: Install,
         service.start(0)
     logged(service, "was ended by signal")
     service.stop()
-    pod = identity(int(noted.read_text()))
-    send(pod, signal.SIGKILL)
+    pod = process_identity(int(noted.read_text()))
+    send_signals(pod, signal.SIGKILL)
     assert pod
     assert "gives no sign of life" in service.logs(-1)
     assert '"<string>", line 2' in service.logs(-1)
@@ -148,7 +156,7 @@ def test_the_child_of_a_killed_supervisor_is_replaced(install: Install) -> None:
     service = install(READY)
     service.start(DEADLINE_SECONDS)
     former = load_state(service.layout.state)
-    send(former.supervisor, signal.SIGKILL)
+    send_signals(former.supervisor, signal.SIGKILL)
     assert wait_until(lambda: "supervisor is gone" in service.status().text, DEADLINE_SECONDS)
     service.start(DEADLINE_SECONDS)
     assert service.status().pid
@@ -158,8 +166,8 @@ def test_the_child_of_a_killed_supervisor_is_replaced(install: Install) -> None:
 def test_a_pid_from_before_a_power_cut_is_not_believed(install: Install) -> None:
     service = install(READY)
     service.layout.state.parent.mkdir()
-    stale = identity(os.getpid()) + "-another-boot"
-    State(stale, stale, is_ready=True).save(service.layout.state)
+    stale = process_identity(os.getpid()) + "-another-boot"
+    SupervisorState(stale, stale, is_ready=True).save(service.layout.state)
     status = service.status()
     service.layout.state.unlink()
     assert status == (0, "stopped")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.hosts.services.definitions import systemd_unit
-from orchestra.hosts.services.layout import ROLES, Layout
+from orchestra.hosts.services.layout import ROLES, ServiceLayout
 from tests.needs import require
 
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
@@ -18,7 +18,7 @@ ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 @pytest.mark.parametrize("mistake", ["", "WatchdogSecs=1\n"])
 def test_systemd_verifies_the_units(tmp_path: Path, mistake: str) -> None:
     require("systemd-analyze")
-    for layout in map(Layout, ROLES):
+    for layout in map(ServiceLayout, ROLES):
         (tmp_path / layout.unit.name).write_text(systemd_unit(layout, ORCHESTRA) + mistake)
     done = subprocess.run(
         ["systemd-analyze", "verify", *tmp_path.glob("*.service")],

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.hosts.static_pods import read
+from orchestra.hosts.static_pods import read_static_pod
 from orchestra.objects.pods.static_pods import MIRROR, is_static, mirror_of, mirrored
 from orchestra.pb import core
 
@@ -13,7 +13,7 @@ POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{na
 
 def test_static_pod_has_the_nodes_name_and_a_hash(tmp_path: Path) -> None:
     (tmp_path / "web.yaml").write_text(POD)
-    pod = read(tmp_path / "web.yaml", "hash", "n1")
+    pod = read_static_pod(tmp_path / "web.yaml", "hash", "n1")
     assert isinstance(pod, core.Pod)
     meta = pod.metadata
     assert (meta.name, meta.namespace, meta.uid, pod.spec.nodeName) == ("web-n1", "default", "hash", "n1")
@@ -38,11 +38,11 @@ def test_static_pod_has_the_nodes_name_and_a_hash(tmp_path: Path) -> None:
 def test_mistakes_have_a_path_and_a_line(tmp_path: Path, text: str, says: str) -> None:
     path = tmp_path / "bad.yaml"
     path.write_text(text)
-    found = read(path, "hash", "n1")
+    found = read_static_pod(path, "hash", "n1")
     assert isinstance(found, str)
     assert says in found
     assert str(path) in found
 
 
 def test_missing_file_is_reported(tmp_path: Path) -> None:
-    assert "No such file" in str(read(tmp_path / "none", "hash", "n1"))
+    assert "No such file" in str(read_static_pod(tmp_path / "none", "hash", "n1"))

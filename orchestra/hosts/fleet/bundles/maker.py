@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.debian.archive import Archive
+from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
 from orchestra.hosts.doctor.facts import Facts
 from orchestra.hosts.fleet.bundles import pythons, wheels
@@ -32,9 +32,9 @@ class Bundles:
         source: str = "",
         cache: Path | None = None,
         say: Callable[[str], None] = lambda _: None,
-        debian: Archive | None = None,
+        debian: DebianArchive | None = None,
     ) -> None:
-        self._debian = debian or Archive()
+        self._debian = debian or DebianArchive()
         self._haproxies: dict[str, Part | OrchestraError] = {}
         self._downloading = asyncio.Lock()
         self._named = source

@@ -15,9 +15,9 @@ from orchestra.base.system.haproxy import PROGRAM as HAPROXY
 from orchestra.hosts.fleet.bundles.archives import Part
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.ssh.shell import Shell
-from orchestra.hosts.services.layout import PROGRAMS
+from orchestra.hosts.services.layout import INSTALL_DIR
 
-ROOT: Final = PROGRAMS
+ROOT: Final = INSTALL_DIR
 PARTS: Final = f"{ROOT}/parts"
 CURRENT: Final = f"{ROOT}/current"
 PREVIOUS: Final = f"{ROOT}/previous"

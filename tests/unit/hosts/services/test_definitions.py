@@ -7,15 +7,15 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.verbs.service import own_program
 from orchestra.hosts.services.definitions import (
-    check_program,
+    check_program_path,
     cron_file,
     openrc_script,
     program_in,
     systemd_unit,
 )
-from orchestra.hosts.services.init_systems import service_of
-from orchestra.hosts.services.layout import ROLES, Layout
-from orchestra.hosts.services.supervisor import next_pause
+from orchestra.hosts.services.init_systems import detect_service
+from orchestra.hosts.services.layout import ROLES, ServiceLayout
+from orchestra.hosts.services.supervisor import next_restart_delay
 from orchestra.hosts.services.systemd import status_of
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "examples"
@@ -23,21 +23,21 @@ EXAMPLES = Path(__file__).resolve().parents[4] / "examples"
 
 @pytest.mark.parametrize("role", ROLES)
 def test_the_examples_are_what_install_writes(role: str) -> None:
-    layout = Layout(role)
+    layout = ServiceLayout(role)
     assert (EXAMPLES / layout.unit.name).read_text() == systemd_unit(layout, "/usr/local/bin/orchestra")
 
 
 def test_the_program_is_read_back() -> None:
     program = "/home/jörg/0.4.0+a1/bin/orchestra"
-    check_program(program)
+    check_program_path(program)
     for text_of in (cron_file, openrc_script):
-        assert program_in(text_of(Layout("agent"), program)) == program
+        assert program_in(text_of(ServiceLayout("agent"), program)) == program
 
 
 @pytest.mark.parametrize("program", ["orchestra", "/a b", "/a%n", "/a\n", "/$a", "/a;b", "/a'", "/\udcff"])
 def test_a_path_that_would_be_interpreted_is_refused(program: str) -> None:
     with pytest.raises(OrchestraError, match="make a link"):
-        check_program(program)
+        check_program_path(program)
 
 
 def test_a_release_installs_the_link_that_upgrades_move(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_a_release_installs_the_link_that_upgrades_move(tmp_path: Path) -> None:
 )
 def test_the_init_system_that_has_booted_counts(tmp_path: Path, sign: str, folder: str) -> None:
     (tmp_path / sign).mkdir(parents=True)
-    assert service_of(Layout("agent", tmp_path)).definition.parent.name == folder
+    assert detect_service(ServiceLayout("agent", tmp_path)).definition_path.parent.name == folder
 
 
 @pytest.mark.parametrize(
@@ -72,4 +72,4 @@ def test_the_status_of_a_unit(state: str, detail: str, pid: int, text: str) -> N
 
 @pytest.mark.parametrize(("last", "ran", "pause"), [(0, 1, 0.25), (1, 1, 2), (8, 1, 10), (10, 30, 0.25)])
 def test_pauses_double_until_a_run_is_steady(last: float, ran: float, pause: float) -> None:
-    assert next_pause(last, ran) == pause
+    assert next_restart_delay(last, ran) == pause
