@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -11,19 +11,20 @@ from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
 from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.base.errors import Unavailable
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
-from orchestra.objects.kinds import BY_NUMBER, Kind, UntypedObject
+from orchestra.objects.kinds import BY_NUMBER, Kind, ObjectOrAnyT, ObjectT_co
 from orchestra.pb import api_v1_reads_pb2 as api
 
 if TYPE_CHECKING:
+    from orchestra.pb import core
     from orchestra.pb.api_v1_custom_pb2 import ServedKind
 
 _Response = TypeVar("_Response", bound=Message)
 
 
-class Page(NamedTuple):
+class Page(NamedTuple, Generic[ObjectT_co]):
     """What the verbs use of an ObjectList."""
 
-    items: Sequence[UntypedObject]
+    items: Sequence[ObjectT_co]
     revision: int
 
 
@@ -44,10 +45,11 @@ class BlockingReader:
         """The wall time by the master's clock. Units: nanoseconds since the Unix epoch."""
         return time.time_ns() + self._ahead_ns
 
-    async def get(self, kind: Kind | str, namespace: str, name: str) -> UntypedObject:
+    async def get(self, kind: Kind[ObjectOrAnyT] | str, namespace: str, name: str) -> ObjectOrAnyT:
         """One object."""
         request = api.EncodedGetRequest(namespace=namespace, name=name, **_naming(kind))
-        return _decode(kind, self._call("Get", request, api.EncodedObject()))
+        obj: ObjectOrAnyT = _decode(kind, self._call("Get", request, api.EncodedObject()))
+        return obj
 
     async def kinds(self, *, only_custom: bool = False) -> "Sequence[ServedKind]":
         """Every served version of every kind."""
@@ -56,8 +58,8 @@ class BlockingReader:
         return self._call("Kinds", KindsRequest(only_custom=only_custom), KindsResponse()).kinds
 
     async def list(
-        self, kind: Kind | str, namespace: str = "", *, labels: str = "", fields: str = ""
-    ) -> "Page":
+        self, kind: Kind[ObjectOrAnyT] | str, namespace: str = "", *, labels: str = "", fields: str = ""
+    ) -> Page[ObjectOrAnyT]:
         """The objects of a kind, if they fit into one page."""
         request = api.EncodedListRequest(
             **_naming(kind),
@@ -72,7 +74,7 @@ class BlockingReader:
 
     def run_command(
         self,
-        pod: UntypedObject,
+        pod: "core.Pod",
         container: str,
         command: Sequence[str],
         write: Callable[[bytes], None],
@@ -159,7 +161,7 @@ def _naming(kind: Kind | str) -> dict[str, Any]:
     )
 
 
-def _decode(kind: Kind | str, encoded: api.EncodedObject) -> UntypedObject:
+def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
     """Decodes one object without the messages of other kinds."""
     field = UnknownFieldSet(encoded)[0]
     if (built_in := BY_NUMBER.get(field.field_number)) is not None:

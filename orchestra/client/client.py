@@ -18,7 +18,7 @@ from orchestra.client.credentials import Credentials, find_credentials, find_ser
 from orchestra.client.requests import naming, received
 from orchestra.client.streams import LogStream, Watch
 from orchestra.client.types import ObjectList, PatchType, Propagation
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectOrAnyT
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
 
@@ -48,6 +48,9 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     Unavailable. field_manager: recorded with this client's writes.
     target, credentials: by default from the environment, the configuration file or the pod. on_warning: gets
     the master's warnings in place of the log.
+
+    Results have the kind's message type: `await client.get(POD, "default", "web")` is a `core.Pod`. A kind
+    may also be given by its name, and a type checker then treats the result as `Any`.
 
     A custom kind is named with its group, as "widgets.example.com" or "widgets.v1.example.com". Its objects
     are plain JSON values, as in a manifest.
@@ -101,13 +104,13 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     async def get(
         self,
-        kind: Kind | str,
+        kind: Kind[ObjectOrAnyT] | str,
         namespace: str,
         name: str,
         *,
         subresource: str = "",
         timeout: float | None = None,
-    ) -> UntypedObject:
+    ) -> ObjectOrAnyT:
         """One object; namespace is "" for cluster-scoped kinds.
 
         Raises: NotFound, also for the subresource.
@@ -120,7 +123,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     async def list(
         self,
-        kind: Kind | str,
+        kind: Kind[ObjectOrAnyT] | str,
         namespace: str = "",
         *,
         labels: str = "",
@@ -128,7 +131,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         limit: int = 0,
         continue_: str = "",
         timeout: float | None = None,
-    ) -> ObjectList:
+    ) -> ObjectList[ObjectOrAnyT]:
         """The objects of a kind at one revision; namespace "" means all namespaces.
 
         labels, fields: selectors, as in `app=web` and `status.phase=Running`.
@@ -155,7 +158,9 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
                 setattr(request, "continue", "")
         raise AssertionError("unreachable")
 
-    async def _page(self, kind: Kind | str, request: api.ListRequest, timeout: float | None) -> ObjectList:
+    async def _page(
+        self, kind: Kind[ObjectOrAnyT] | str, request: api.ListRequest, timeout: float | None
+    ) -> ObjectList[ObjectOrAnyT]:
         answer = await self._call(
             lambda endpoint: endpoint.objects.List, request, write=False, timeout=timeout
         )
@@ -165,9 +170,9 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         return ObjectList(items, int(metadata.resourceVersion), getattr(metadata, "continue"), remaining)
 
     async def _all_pages(
-        self, kind: Kind | str, request: api.ListRequest, timeout: float | None
-    ) -> ObjectList:
-        items: list[UntypedObject] = []
+        self, kind: Kind[ObjectOrAnyT] | str, request: api.ListRequest, timeout: float | None
+    ) -> ObjectList[ObjectOrAnyT]:
+        items: list[ObjectOrAnyT] = []
         while True:
             page = await self._page(kind, request, timeout)
             items += page.items
@@ -177,14 +182,14 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     def watch(
         self,
-        kind: Kind | str,
+        kind: Kind[ObjectOrAnyT] | str,
         namespace: str = "",
         *,
         labels: str = "",
         fields: str = "",
         revision: int | None = None,
         bookmarks: bool = False,
-    ) -> Watch:
+    ) -> Watch[ObjectOrAnyT]:
         """Yields every change: `async for event in client.watch("pods", "default")`.
 
         revision: starts after this revision, usually a list's; None first yields ADDED for all existing
@@ -205,7 +210,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     async def patch(
         self,
-        kind: Kind | str,
+        kind: Kind[ObjectOrAnyT] | str,
         namespace: str,
         name: str,
         patch: Mapping[str, Any] | Sequence[Any] | bytes,
@@ -214,7 +219,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         subresource: str = "",
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> UntypedObject:
+    ) -> ObjectOrAnyT:
         """Changes parts of an object.
 
         patch: in the JSON form of Kubernetes manifests. type: "strategic" merge patch, "merge" (RFC 7386) or
@@ -240,7 +245,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
     async def delete(
         self,
-        kind: Kind | str,
+        kind: Kind[ObjectOrAnyT] | str,
         namespace: str,
         name: str,
         *,
@@ -249,7 +254,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         uid: str | None = None,
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> tuple[UntypedObject, bool]:
+    ) -> tuple[ObjectOrAnyT, bool]:
         """Deletes an object. Returns it, and whether it is gone already.
 
         Finalizers and the grace period may delay its end.

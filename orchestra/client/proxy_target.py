@@ -29,7 +29,7 @@ async def pod_port(client: Client, namespace: str, target: Target) -> int:
 async def service_slices(client: Client, namespace: str, name: str) -> list[discovery.EndpointSlice]:
     """Returns the EndpointSlices of a Service. Raises: ApiError."""
     found = await client.list(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}")
-    return cast(list[discovery.EndpointSlice], found.items)
+    return found.items
 
 
 async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExitStack) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Final, Generic, Self
 
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
@@ -12,7 +12,7 @@ from orchestra.client.calls.kinds import explained
 from orchestra.client.connection import Attempts, Connection, Endpoint
 from orchestra.client.requests import received
 from orchestra.client.types import EventType, WatchEvent
-from orchestra.objects.kinds import Kind, unwrap
+from orchestra.objects.kinds import Kind, ObjectT_co, unwrap
 from orchestra.pb import api_v1_pb2 as api
 
 log = get_logger("client")
@@ -65,7 +65,7 @@ class Stream:
         self.close()
 
 
-class Watch(Stream):
+class Watch(Stream, Generic[ObjectT_co]):
     """An open watch: `async for event in watch`. It reconnects and resumes until it is closed.
 
     Raises while iterating: Expired when the revision to resume from has been compacted; Unavailable when no
@@ -74,13 +74,13 @@ class Watch(Stream):
     """
 
     def __init__(
-        self, connection: Connection, kind: Kind | str, request: api.WatchRequest, bookmarks: bool
+        self, connection: Connection, kind: Kind[ObjectT_co] | str, request: api.WatchRequest, bookmarks: bool
     ) -> None:
         super().__init__(connection)
         self._kind = kind
         self._request = request
         self._bookmarks = bookmarks
-        self._events: deque[WatchEvent] = deque()
+        self._events: deque[WatchEvent[ObjectT_co]] = deque()
         self._connected_once = False
         # Objects yielded so far while the existing objects are sent; None once all were.
         self._initial: set[_Key] | None = set() if not request.resource_version else None
@@ -97,7 +97,7 @@ class Watch(Stream):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> WatchEvent:
+    async def __anext__(self) -> WatchEvent[ObjectT_co]:
         while not self._events:
             if self._closed:
                 raise StopAsyncIteration

@@ -1,11 +1,11 @@
 """Types of the client's arguments and results."""
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Generic, Literal
 
 from orchestra.base.errors import NotFound
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import Kind, UntypedObject, kind_named
+from orchestra.objects.kinds import Kind, ObjectT_co, kind_named
 
 EventType = Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
 PatchType = Literal["strategic", "merge", "json"]
@@ -14,7 +14,7 @@ Propagation = Literal["Background", "Foreground", "Orphan"]
 
 
 @dataclass(frozen=True, slots=True)
-class ObjectList:
+class ObjectList(Generic[ObjectT_co]):
     """Objects of one kind at one revision.
 
     revision: a watch from here misses no change.
@@ -22,12 +22,12 @@ class ObjectList:
     remaining: how many objects are on later pages; None if the server does not know.
     """
 
-    items: list[UntypedObject]
+    items: list[ObjectT_co]
     revision: int
     continue_: str = ""
     remaining: int | None = None
 
-    def __iter__(self) -> Iterator[UntypedObject]:
+    def __iter__(self) -> Iterator[ObjectT_co]:
         return iter(self.items)
 
     def __len__(self) -> int:
@@ -35,14 +35,14 @@ class ObjectList:
 
 
 @dataclass(frozen=True, slots=True)
-class WatchEvent:
+class WatchEvent(Generic[ObjectT_co]):
     """One change. obj: for DELETED the last state, for BOOKMARK None.
 
     revision: where a new watch can resume; 0 until all existing objects have been sent.
     """
 
     type: EventType
-    obj: UntypedObject
+    obj: ObjectT_co | None
     revision: int
 
 

@@ -131,7 +131,7 @@ class Showing:
 
     def table(self, encoded: bytes, *, has_columns: bool = True, has_row: bool = True) -> bytes:
         """Returns a Table of one object as compact JSON. A watch sends the columns only once."""
-        version = self._resource.stored.message.FromString(encoded).metadata.resourceVersion  # type: ignore[attr-defined]
+        version = self._resource.stored.message.FromString(encoded).metadata.resourceVersion
         head = self._head({"resourceVersion": version}, has_columns)
         return b"".join(formats.with_items(formats.Format(), head, "rows", self._rows([encoded] * has_row)))[
             :-1

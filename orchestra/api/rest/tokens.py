@@ -108,7 +108,7 @@ class _Tokens:
             raise BadRequest(f"cannot bind token to object of type {named}")
         own = account.metadata
         bound = await self._objects.get(kind, own.namespace * kind.namespaced, reference.name)
-        if kind is POD and account_of(bound) != own.name:
+        if isinstance(bound, POD.message) and account_of(bound) != own.name:
             raise BadRequest(
                 f'cannot bind token for serviceaccount "{own.name}" to pod running with different '
                 "serviceaccount name."

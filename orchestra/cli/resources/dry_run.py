@@ -34,7 +34,7 @@ class PlannedObjects:
     def needed_by(self, obj: UntypedObject) -> list[UntypedObject]:
         """Returns the remembered objects that the admission of `obj` looks up."""
         namespace = obj.metadata.namespace
-        wanted = [(kinds.NAMESPACE, "", namespace)]
+        wanted: list[tuple[kinds.Kind, str, str]] = [(kinds.NAMESPACE, "", namespace)]
         if kind_of(obj) is kinds.POD:
             spec = obj.spec
             wanted += [

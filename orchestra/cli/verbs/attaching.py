@@ -57,8 +57,8 @@ async def _begun(
             async for event in watch:
                 if event.type == "DELETED":
                     raise OrchestraError(f'pod "{metadata.name}" was deleted')
-                pod: core.Pod = event.obj
-                if pod.metadata.resourceVersion == seen:
+                pod = event.obj
+                if pod is None or pod.metadata.resourceVersion == seen:
                     continue
                 over = pod.status.phase in FINISHED
                 once = list(pod.status.ephemeralContainerStatuses)

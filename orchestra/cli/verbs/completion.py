@@ -125,7 +125,7 @@ _RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "pa
 _MEMBERS = {"member remove", "member promote", "member move-leader"}
 _FILES = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
 _FILE_FLAGS = {"filename", "data-dir", "patch-file", "from-file", "from-env-file", "cert", "key"}
-_FIXED = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
+_FIXED: dict[str, Kind] = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
 
 
 async def _completion(session: Session) -> int:

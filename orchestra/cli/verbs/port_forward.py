@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from errno import EADDRINUSE
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
 from orchestra.base.system.portability import socket_failure
@@ -51,7 +51,7 @@ def parse_ports(word: str, pod: core.Pod, named: UntypedObject) -> _Ports:
     chosen = remote
     shown = remote
     if isinstance(named, SERVICE.message):
-        service = cast(core.Service, named)
+        service = named
         port = next((p for p in service.spec.ports if remote in (p.name, str(p.port))), None)
         if port is None:
             raise UsageError(f"service {service.metadata.name} does not have a port {remote}")

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Collection, Sequence
+from typing import Any, cast
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -10,10 +11,10 @@ from orchestra.cli.resources.arguments import select
 from orchestra.cli.resources.generated import environment
 from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import CONFIG_MAP, SECRET, UntypedObject, kind_of
+from orchestra.objects.kinds import CONFIG_MAP, SECRET, Kind, UntypedObject, kind_of
 from orchestra.pb import core
 
-_KEY_REFERENCES = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
+_KEY_REFERENCES: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
 
 
 async def _env(session: Session) -> int:
@@ -66,7 +67,10 @@ async def _imported(session: Session) -> list[core.EnvVar]:
     if len(named) != 1 or named[0][0] not in _KEY_REFERENCES:
         raise UsageError(f'--from takes configmap/NAME or secret/NAME, not "{source}"')
     kind, name = named[0]
-    present = sorted((await session.client.get(kind, session.namespace, name)).data)
+    stored = await session.client.get(
+        cast("Kind[core.Secret | core.ConfigMap]", kind), session.namespace, name
+    )
+    present = sorted(stored.data)
     variables: dict[str, core.EnvVar] = {}
     for key in dict.fromkeys(keys or present):
         if key not in present:
@@ -119,7 +123,7 @@ async def _line(session: Session, namespace: str, variable: core.EnvVar) -> str:
         return f"# {variable.name} from file {source.fileKeyRef.path}, key {source.fileKeyRef.key}"
     if not source.ListFields():
         return f"{variable.name}={variable.value}"
-    kind = SECRET if source.HasField("secretKeyRef") else CONFIG_MAP
+    kind: Kind[Any] = SECRET if source.HasField("secretKeyRef") else CONFIG_MAP
     reference = getattr(source, _KEY_REFERENCES[kind])
     name = reference.localObjectReference.name
     comment = f"# {variable.name} from {kind.singular} {name}, key {reference.key}"

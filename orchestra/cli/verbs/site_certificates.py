@@ -28,7 +28,7 @@ async def askers(client: Client, namespace: str, skipped: Callable[[str], None])
 
     `skipped` is called for each kind that the user may not list.
     """
-    found = list((await client.list(INGRESS, namespace)).items)
+    found: list[UntypedObject] = list((await client.list(INGRESS, namespace)).items)
     try:
         kind = CustomKind(await client.kind(f"gateways.{gateways.GROUP}"))
         found += (await client.list(kind, namespace)).items

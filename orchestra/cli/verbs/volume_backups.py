@@ -46,7 +46,8 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
                     wanted[saved] = volume
             except OrchestraError as error:
                 fail(saved, error)
-        nodes, pods = [(await session.client.list(kind, "")).items for kind in (NODE, POD)]
+        nodes = (await session.client.list(NODE, "")).items
+        pods = (await session.client.list(POD, "")).items
         places = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
             try:

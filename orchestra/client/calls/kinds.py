@@ -2,16 +2,18 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import BadRequest, NotFound, NotSupported
 from orchestra.client.connection import Connection, Endpoint, Req, Res
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ObjectOrAnyT
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:
     from grpc.aio import UnaryUnaryMultiCallable
+
+    from orchestra.pb import apiextensions
 
 # How long a write waits for the definition that this client has just written.
 DEFINITION_SECONDS: Final = 30.0
@@ -65,10 +67,11 @@ class KindCalls:
         except BadRequest as error:
             raise explained(error) from None
 
-    def _note(self, written: UntypedObject, dry_run: bool) -> UntypedObject:
+    def _note(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
         """Remembers a definition that this client has written. Returns its argument."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
-            spec = written.spec
+            # `isinstance` would load the class at every write.
+            spec = cast("apiextensions.CustomResourceDefinition", written).spec
             for version in spec.versions:
                 if version.served:
                     self._definitions[f"{spec.group}/{version.name}", spec.names.kind] = written.metadata.name

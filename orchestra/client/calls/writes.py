@@ -9,7 +9,7 @@ from orchestra.client.calls.kinds import KindCalls
 from orchestra.client.custom_forms import manifest_of
 from orchestra.client.requests import naming, received, sent
 from orchestra.client.types import Outcome, kind_of_argument
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject, ObjectOrAnyT
 from orchestra.objects.kinds.served import ParsedObject, is_custom
 from orchestra.pb import api_v1_pb2 as api
 
@@ -30,12 +30,12 @@ class WriteCalls(KindCalls):
 
     async def create(
         self,
-        obj: UntypedObject,
+        obj: ObjectOrAnyT | Mapping[str, Any],
         *,
         dry_run: bool = False,
-        planned: Sequence[UntypedObject] = (),
+        planned: Sequence[ApiObject | Mapping[str, Any]] = (),
         timeout: float | None = None,
-    ) -> UntypedObject:
+    ) -> ObjectOrAnyT:
         """Creates an object and returns it with its defaults.
 
         planned: for a dry run, Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
@@ -55,12 +55,12 @@ class WriteCalls(KindCalls):
 
     async def update(
         self,
-        obj: UntypedObject,
+        obj: ObjectOrAnyT | Mapping[str, Any],
         *,
         subresource: str = "",
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> UntypedObject:
+    ) -> ObjectOrAnyT:
         """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
 
         If metadata.resourceVersion is set, it has to be the newest. A custom object must have one.
@@ -79,12 +79,12 @@ class WriteCalls(KindCalls):
 
     async def apply(
         self,
-        obj: UntypedObject,
+        obj: ObjectOrAnyT | Mapping[str, Any],
         *,
         dry_run: bool = False,
-        planned: Sequence[UntypedObject] = (),
+        planned: Sequence[ApiObject | Mapping[str, Any]] = (),
         timeout: float | None = None,
-    ) -> tuple[UntypedObject, Outcome]:
+    ) -> tuple[ObjectOrAnyT, Outcome]:
         """Creates an object, or merges it into the existing one, as `kubectl apply` does.
 
         planned: as for `create`. Raises: Invalid.
@@ -103,7 +103,7 @@ class WriteCalls(KindCalls):
             raise InternalError("the response to an apply has no outcome")
         return self._note(received(answer.object, obj), dry_run), outcome
 
-    async def _sent(self, obj: UntypedObject) -> api.Object:
+    async def _sent(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
         envelope = sent(obj)
         if envelope.HasField("custom"):
             await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
@@ -111,15 +111,15 @@ class WriteCalls(KindCalls):
 
     async def server_apply(
         self,
-        manifest: Mapping[str, Any] | UntypedObject,
+        manifest: Mapping[str, Any] | ObjectOrAnyT,
         *,
         force: bool = False,
         subresource: str = "",
         field_manager: str = "",
         dry_run: bool = False,
-        planned: Sequence[UntypedObject] = (),
+        planned: Sequence[ApiObject | Mapping[str, Any]] = (),
         timeout: float | None = None,
-    ) -> UntypedObject:
+    ) -> ObjectOrAnyT:
         """Creates or changes an object, as `kubectl apply --server-side` does.
 
         manifest: the fields that the manager wants to own, as a message or in the JSON form. Those that it

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.client.client import Client
@@ -19,7 +19,7 @@ UNANSWERED_MAX: Final = 3
 class WorkloadReader:
     """Reads one controller and its pods."""
 
-    def __init__(self, client: Client, kind: Kind, owner: Owner) -> None:
+    def __init__(self, client: Client, kind: Kind[Any], owner: Owner) -> None:
         self._client = client
         self._kind = kind
         self._owner = owner

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
@@ -16,8 +16,8 @@ log = get_logger("up")
 
 
 async def changes(
-    client: "Client", kind: Kind, namespace: str, name: str
-) -> AsyncIterator[UntypedObject | None]:
+    client: "Client", kind: Kind[ObjectT], namespace: str, name: str
+) -> AsyncIterator[ObjectT | None]:
     """Yields the object as it is now and after each change, without end. None means that it is absent."""
     namespace = namespace if kind.namespaced else ""
     while True:
@@ -34,8 +34,8 @@ async def changes(
 
 
 async def until(
-    client: "Client", kind: Kind, namespace: str, name: str, holds: Callable[[UntypedObject | None], bool]
-) -> UntypedObject | None:
+    client: "Client", kind: Kind[ObjectT], namespace: str, name: str, holds: Callable[[ObjectT | None], bool]
+) -> ObjectT | None:
     """Waits until `holds` is true for the object, and returns it."""
     async for obj in changes(client, kind, namespace, name):
         if holds(obj):
@@ -43,7 +43,7 @@ async def until(
     raise NotFound(f'{kind.resource} "{name}" can no longer be watched', kind=kind.resource, name=name)
 
 
-async def gone(client: "Client", obj: UntypedObject) -> None:
+async def gone(client: "Client", obj: ApiObject) -> None:
     """Waits until the object with this uid is gone. A new one of the same name does not count."""
     kind = kind_of(obj)
     uid = obj.metadata.uid
@@ -63,9 +63,9 @@ async def gone(client: "Client", obj: UntypedObject) -> None:
 
 async def follow(
     client: "Client",
-    kind: Kind,
+    kind: Kind[ObjectT],
     namespace: str,
-    enough: Callable[[Mapping[str, UntypedObject]], bool],
+    enough: Callable[[Mapping[str, ObjectT]], bool],
     seconds: float | None,
     *,
     labels: str = "",
@@ -78,7 +78,7 @@ async def follow(
     backoff = Backoff(20, 500)
     async with asyncio.timeout(seconds):
         while True:
-            objects: dict[str, UntypedObject] = {}
+            objects: dict[str, ObjectT] = {}
             try:
                 async for event in client.watch(
                     kind, namespace, labels=labels, fields=fields, bookmarks=True

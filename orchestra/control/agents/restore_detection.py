@@ -20,7 +20,7 @@ from orchestra.objects.pods.readiness import NODE_NOT_READY, is_doubted, is_read
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.store.informer import Informers, latest
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
@@ -106,7 +106,7 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
 
     def slice_changed(old: UntypedObject, new: UntypedObject) -> None:
         is_outdated = new is not None and not uids.isdisjoint(ready_uids(new))
-        (outdated.add if is_outdated else outdated.discard)(key_of(old if new is None else new))
+        (outdated.add if is_outdated else outdated.discard)(key_of(latest(old, new)))
         changed.set()
 
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)

@@ -42,8 +42,10 @@ class FrontServices:
     def __init__(self, context: ControllerContext, proxies: Proxies) -> None:
         self._proxies = proxies
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self.informers = tuple(map(context.informers.of, (SERVICE, ENDPOINT_SLICE, SERVICE_CIDR)))
-        self._services, self._slices, self._cidrs = self.informers
+        self._services = context.informers.of(SERVICE)
+        self._slices = context.informers.of(ENDPOINT_SLICE)
+        self._cidrs = context.informers.of(SERVICE_CIDR)
+        self.informers = (self._services, self._slices, self._cidrs)
 
     @property
     def has_pool(self) -> bool:

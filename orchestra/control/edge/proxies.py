@@ -99,7 +99,7 @@ class Proxies:
 
     def __init__(
         self,
-        nodes: Informer,
+        nodes: Informer[core.Node],
         feed: RouteFeed,
         chosen_changed: Callable[[Iterable[str], Iterable[str]], None],
         serving_changed: Callable[[Collection[str] | None], None],

@@ -165,7 +165,7 @@ def _names(leaf: x509.Certificate) -> frozenset[str]:
 class TlsSecrets:
     """Checks each version of a Secret once. To hear of changes, subscribe to `informer`."""
 
-    def __init__(self, secrets: Informer) -> None:
+    def __init__(self, secrets: Informer[core.Secret]) -> None:
         self.informer = secrets
         self._known: dict[tuple[str, str], tuple[str, Checked | str]] = {}
         secrets.subscribe(self._changed)

@@ -83,9 +83,8 @@ def fill_application(census: Census, name: Name, group: Group, card: pb.Card) ->
         shown.node = row.node
         shown.outdated = bool(wanted) and row.revision != wanted
     if group.addresses is None:
-        services, ingresses = (
-            census.informers.of(kind).list(name.namespace) for kind in (kinds.SERVICE, kinds.INGRESS)
-        )
+        services = census.informers.of(kinds.SERVICE).list(name.namespace)
+        ingresses = census.informers.of(kinds.INGRESS).list(name.namespace)
         labels = _pod_labels(census, obj, group)
         group.addresses = addresses_for(labels, services, ingresses, census.gateway_urls)
     card.addresses.extend(group.addresses.built_in)

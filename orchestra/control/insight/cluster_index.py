@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
@@ -20,7 +20,7 @@ from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls
 from orchestra.control.insight.health import Verdict
 from orchestra.control.insight.refs import Name, application_of_pod, maker_of
 from orchestra.objects import kinds
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import Kind, UntypedObject
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.objects.workloads.pod_owners import WORKLOADS
@@ -158,7 +158,7 @@ class Census:
 
     async def follow(self, stack: ExitStack) -> None:
         """Counts what the caches hold, and follows them until `stack` closes."""
-        handlers = {
+        handlers: dict[Kind, Callable[[Any, Any, Any], None]] = {
             kinds.NODE: self._node_changed,
             **dict.fromkeys(WORKLOADS, self._workload_changed),
             kinds.POD: self._pod_changed,

@@ -46,7 +46,7 @@ _SITES: Final = {
     **{kind: (GATEWAYS, f"{kind.lower()}s") for kind in ("Gateway", "HTTPRoute", "GRPCRoute")},
 }
 # Further kinds that the text of such a problem may tell of.
-_CAUSES: Final = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
+_CAUSES: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
 async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
@@ -59,7 +59,7 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         raise BadRequest(f"a summary has at most {PROBLEMS_MAX} problems")
     rights = Rights(is_stream=True)
     namespace = request.application.namespace or request.namespace
-    listed = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
+    listed: set[Kind] = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
     sees_all_pods = await rights.lists(kinds.POD)
     sees_masters = await rights.has(MEMBERS)
     # Most clusters have no Gateways, so the summary does not name them among what is hidden.

@@ -214,7 +214,8 @@ class Board:
     async def _examine(self) -> None:
         """Renews the findings about machines, if those have changed."""
         if self._examined != (version := self.census.machines_version):
-            nodes, volumes = (self._hub.informers.of(kind).list() for kind in _MACHINES)
+            nodes = self._hub.informers.of(kinds.NODE).list()
+            volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.machines = await compute_in_thread_if(
                 self._has_many_machines, lambda: _examined(nodes, volumes), "insight"
             )

@@ -26,7 +26,9 @@ class Ledger:
     """
 
     def __init__(self, informers: Informers, clock: Clock, wake: Callable[[], None]) -> None:
-        self._pods, self._nodes, self._namespaces = map(informers.of, (POD, NODE, NAMESPACE))
+        self._pods = informers.of(POD)
+        self._nodes = informers.of(NODE)
+        self._namespaces = informers.of(NAMESPACE)
         self._clock = clock
         self._wake = wake
         # The objects whose changes are not entered yet, by the number of their kind, namespace and name.

@@ -26,7 +26,7 @@ _PAUSE_SECONDS: Final = 0.02
 class NearestNodes:
     """An actor beside the scheduler. A pod gets one event each time that the scheduler's message changes."""
 
-    def __init__(self, pods: Informer, recorder: Recorder, cycle: Callable[[], Cycle]) -> None:
+    def __init__(self, pods: Informer[core.Pod], recorder: Recorder, cycle: Callable[[], Cycle]) -> None:
         self._pods = pods
         self._recorder = recorder
         self._cycle = cycle

@@ -38,7 +38,7 @@ from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_k
 from orchestra.pb import core
 from orchestra.store.change_detection import STATUS
 from orchestra.store.events import Recorder
-from orchestra.store.informer import Informers
+from orchestra.store.informer import Informer, Informers, latest
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.worker_pool import run_workers
@@ -85,8 +85,8 @@ class Scheduler:
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_users(UNBOUND))
         self._pods.subscribe(self._pod_changed)
-        for kind, informer in ((NODE, self._nodes), (NAMESPACE, self._namespaces)):
-            informer.subscribe(partial(self._changed, kind))
+        self._nodes.subscribe(partial(self._changed, NODE))
+        self._namespaces.subscribe(partial(self._changed, NAMESPACE))
 
     def _reset(self) -> None:
         self._ledger = ledger = Ledger(self._informers, self._clock, self._wake.set)
@@ -122,7 +122,7 @@ class Scheduler:
     def _storage_changed(
         self, key_of: Callable[[UntypedObject], str], old: UntypedObject, new: UntypedObject
     ) -> None:
-        self._retry_users(key_of(old if new is None else new))
+        self._retry_users(key_of(latest(old, new)))
 
     def _retry_users(self, key: str) -> None:
         """Tries the pods of a claim again; for UNBOUND, those of all claims without a volume."""
@@ -149,7 +149,8 @@ class Scheduler:
 
     async def _wait_synced(self) -> None:
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._drivers
-        for informer in (self._nodes, self._namespaces, *others):
+        informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
+        for informer in informers:
             if informer is not self._pods:
                 await informer.synced.wait()
 

@@ -11,20 +11,68 @@ from collections.abc import Mapping
 from functools import cached_property, partial
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, cast
 from weakref import WeakValueDictionary
 
 from orchestra.base.errors import NotFound
 
 if TYPE_CHECKING:
+    from typing import Protocol
+
     from google.protobuf.message import Message
+    from typing_extensions import TypeVar
 
+    from orchestra.pb import (
+        admissionregistration,
+        apiextensions,
+        apiregistration,
+        apps,
+        autoscaling_v2,
+        batch,
+        certificates,
+        coordination,
+        core,
+        custom,
+        discovery,
+        flowcontrol,
+        meta,
+        networking,
+        node,
+        policy,
+        rbac,
+        resource,
+        scheduling,
+        storage,
+    )
     from orchestra.pb import api_v1_pb2 as api
-    from orchestra.pb import meta
 
-# A generated message of one of the kinds: it has `metadata`, and by kind `spec` and `status`. The generated
-# classes share no base that says so, hence Any.
-ApiObject: TypeAlias = Any
+    # Python has no intersection types. With `Message` as a base, which a protocol may not normally have, an
+    # ApiObject has all methods of a message and is accepted wherever a message is.
+    class ApiObject(Message, Protocol):  # type: ignore[misc]
+        """An object of any kind: a generated message that has `metadata`.
+
+        Use it for code that reads nothing but the metadata, or that works by reflection. `families` has the
+        types for code that treats several kinds alike.
+        """
+
+        @property
+        def metadata(self) -> meta.ObjectMeta: ...
+
+    # The message class of a kind, for generic functions and classes. Because of the default, a class that is
+    # named without an argument, as in `kind: Kind`, stands for any kind.
+    ObjectT = TypeVar("ObjectT", bound=ApiObject, default=ApiObject)
+    ObjectT_co = TypeVar("ObjectT_co", bound=ApiObject, default=ApiObject, covariant=True)
+    # For the client's methods, which also take a kind's name or a manifest. Their result is then unchecked.
+    ObjectOrAnyT = TypeVar("ObjectOrAnyT", bound=ApiObject, default=Any)
+else:
+    from typing import TypeVar
+
+    # At run time these only have to be valid in annotations, without loading protobuf.
+    ApiObject = Any
+    ObjectT = TypeVar("ObjectT")
+    ObjectT_co = TypeVar("ObjectT_co", covariant=True)
+    ObjectOrAnyT = TypeVar("ObjectOrAnyT")
+
 # Marks an annotation that does not name its message type yet. Do not add uses.
 UntypedObject: TypeAlias = Any
 # The prefix of all objects' keys.
@@ -33,8 +81,11 @@ REGISTRY = "/registry/"
 _KEPT_WITH_STORAGE = ("PersistentVolume", "PersistentVolumeClaim")
 
 
-class Kind:
+class Kind(Generic[ObjectT_co]):
     """The names of one kind. There is one instance for each kind, so kinds are compared with `is`.
+
+    The type argument is the kind's message class: `POD` is a `Kind[core.Pod]`. Stores, caches and the client
+    take the type of their results from it.
 
     number: the kind's value in `api.Kind`, and the number of its field in `api.Object`.
     scalable: the kind has the subresource `scale`: spec.replicas, and their counts in the status.
@@ -102,11 +153,11 @@ class Kind:
         return f"{self.prefix}{namespace}/{name}" if self.namespaced else self.prefix + name
 
     @cached_property
-    def message(self) -> "type[Message]":
+    def message(self) -> type[ObjectT_co]:
         """The generated class of the kind's objects, from the module of its API group in `orchestra.pb`."""
         group = "storage" if self.kind in _KEPT_WITH_STORAGE else self.group.partition(".")[0] or "core"
         module = group if self.version == "v1" else f"{group}_{self.version}"
-        found: type[Message] = getattr(import_module(f"orchestra.pb.{module}"), self.kind)
+        found: type[ObjectT_co] = getattr(import_module(f"orchestra.pb.{module}"), self.kind)
         return found
 
     @cached_property
@@ -120,12 +171,12 @@ class Kind:
         """Whether objects of the kind have a `status`."""
         return "status" in self.message.DESCRIPTOR.fields_by_name
 
-    def new(self) -> UntypedObject:
+    def new(self) -> ObjectT_co:
         """An empty object of the kind."""
         return self.message()
 
 
-class AddedKind(Kind):
+class AddedKind(Kind["custom.CustomObject"]):
     """The names of a custom kind, from `added_kind`. Its keys have its group.
 
     It has no version and no rules: masters of several clusters share it, and it outlasts changes of its
@@ -139,14 +190,13 @@ class AddedKind(Kind):
         return f"{REGISTRY}{self.group}/{self.plural}/"
 
     @cached_property
-    def message(self) -> "type[Message]":
+    def message(self) -> "type[custom.CustomObject]":
         from orchestra.pb import custom
 
         return custom.CustomObject
 
-    def new(self) -> UntypedObject:
-        message: Any = self.message
-        return message(
+    def new(self) -> "custom.CustomObject":
+        return self.message(
             apiVersion=self.api_version, kind=self.kind, plural=self.plural, namespaced=self.namespaced
         )
 
@@ -174,63 +224,97 @@ _FLOW_CONTROL = "flowcontrol.apiserver.k8s.io/v1"
 _NETWORKING = "networking.k8s.io/v1"
 _RBAC = "rbac.authorization.k8s.io/v1"
 _STORAGE = "storage.k8s.io/v1"
-_extension = partial(Kind, namespaced=False, categories=("api-extensions",))
+_extension: "partial[Kind[Any]]" = partial(Kind, namespaced=False, categories=("api-extensions",))
 
-NAMESPACE = Kind(1, "Namespace", "namespaces", namespaced=False, short_names=("ns",))
-NODE = Kind(2, "Node", "nodes", namespaced=False, short_names=("no",))
-POD = Kind(3, "Pod", "pods", short_names=("po",), categories=_ALL)
-REPLICATION_CONTROLLER = Kind(
+NAMESPACE: "Kind[core.Namespace]" = Kind(1, "Namespace", "namespaces", namespaced=False, short_names=("ns",))
+NODE: "Kind[core.Node]" = Kind(2, "Node", "nodes", namespaced=False, short_names=("no",))
+POD: "Kind[core.Pod]" = Kind(3, "Pod", "pods", short_names=("po",), categories=_ALL)
+REPLICATION_CONTROLLER: "Kind[core.ReplicationController]" = Kind(
     4, "ReplicationController", "replicationcontrollers", short_names=("rc",), categories=_ALL, scalable=True
 )
-SERVICE = Kind(5, "Service", "services", short_names=("svc",), categories=_ALL)
-EVENT = Kind(6, "Event", "events", short_names=("ev",))
-REPLICA_SET = Kind(
+SERVICE: "Kind[core.Service]" = Kind(5, "Service", "services", short_names=("svc",), categories=_ALL)
+EVENT: "Kind[core.Event]" = Kind(6, "Event", "events", short_names=("ev",))
+REPLICA_SET: "Kind[apps.ReplicaSet]" = Kind(
     7, "ReplicaSet", "replicasets", "apps/v1", short_names=("rs",), categories=_ALL, scalable=True
 )
-DEPLOYMENT = Kind(
+DEPLOYMENT: "Kind[apps.Deployment]" = Kind(
     8, "Deployment", "deployments", "apps/v1", short_names=("deploy",), categories=_ALL, scalable=True
 )
-ENDPOINT_SLICE = Kind(9, "EndpointSlice", "endpointslices", "discovery.k8s.io/v1")
-CONFIG_MAP = Kind(10, "ConfigMap", "configmaps", short_names=("cm",))
-SECRET = Kind(11, "Secret", "secrets")
-POD_TEMPLATE = Kind(12, "PodTemplate", "podtemplates")
-LEASE = Kind(13, "Lease", "leases", "coordination.k8s.io/v1")
-RUNTIME_CLASS = Kind(14, "RuntimeClass", "runtimeclasses", "node.k8s.io/v1", namespaced=False)
-PERSISTENT_VOLUME = Kind(15, "PersistentVolume", "persistentvolumes", namespaced=False, short_names=("pv",))
-PERSISTENT_VOLUME_CLAIM = Kind(16, "PersistentVolumeClaim", "persistentvolumeclaims", short_names=("pvc",))
-STORAGE_CLASS = Kind(17, "StorageClass", "storageclasses", _STORAGE, namespaced=False, short_names=("sc",))
-VOLUME_ATTRIBUTES_CLASS = Kind(
+ENDPOINT_SLICE: "Kind[discovery.EndpointSlice]" = Kind(
+    9, "EndpointSlice", "endpointslices", "discovery.k8s.io/v1"
+)
+CONFIG_MAP: "Kind[core.ConfigMap]" = Kind(10, "ConfigMap", "configmaps", short_names=("cm",))
+SECRET: "Kind[core.Secret]" = Kind(11, "Secret", "secrets")
+POD_TEMPLATE: "Kind[core.PodTemplate]" = Kind(12, "PodTemplate", "podtemplates")
+LEASE: "Kind[coordination.Lease]" = Kind(13, "Lease", "leases", "coordination.k8s.io/v1")
+RUNTIME_CLASS: "Kind[node.RuntimeClass]" = Kind(
+    14, "RuntimeClass", "runtimeclasses", "node.k8s.io/v1", namespaced=False
+)
+PERSISTENT_VOLUME: "Kind[storage.PersistentVolume]" = Kind(
+    15, "PersistentVolume", "persistentvolumes", namespaced=False, short_names=("pv",)
+)
+PERSISTENT_VOLUME_CLAIM: "Kind[storage.PersistentVolumeClaim]" = Kind(
+    16, "PersistentVolumeClaim", "persistentvolumeclaims", short_names=("pvc",)
+)
+STORAGE_CLASS: "Kind[storage.StorageClass]" = Kind(
+    17, "StorageClass", "storageclasses", _STORAGE, namespaced=False, short_names=("sc",)
+)
+VOLUME_ATTRIBUTES_CLASS: "Kind[storage.VolumeAttributesClass]" = Kind(
     18, "VolumeAttributesClass", "volumeattributesclasses", _STORAGE, namespaced=False, short_names=("vac",)
 )
-DEVICE_CLASS = Kind(19, "DeviceClass", "deviceclasses", _DEVICES, namespaced=False)
-RESOURCE_CLAIM = Kind(20, "ResourceClaim", "resourceclaims", _DEVICES)
-RESOURCE_CLAIM_TEMPLATE = Kind(21, "ResourceClaimTemplate", "resourceclaimtemplates", _DEVICES)
-RESOURCE_SLICE = Kind(22, "ResourceSlice", "resourceslices", _DEVICES, namespaced=False)
-DEVICE_TAINT_RULE = Kind(23, "DeviceTaintRule", "devicetaintrules", _DEVICES, namespaced=False)
-PRIORITY_CLASS = Kind(
+DEVICE_CLASS: "Kind[resource.DeviceClass]" = Kind(
+    19, "DeviceClass", "deviceclasses", _DEVICES, namespaced=False
+)
+RESOURCE_CLAIM: "Kind[resource.ResourceClaim]" = Kind(20, "ResourceClaim", "resourceclaims", _DEVICES)
+RESOURCE_CLAIM_TEMPLATE: "Kind[resource.ResourceClaimTemplate]" = Kind(
+    21, "ResourceClaimTemplate", "resourceclaimtemplates", _DEVICES
+)
+RESOURCE_SLICE: "Kind[resource.ResourceSlice]" = Kind(
+    22, "ResourceSlice", "resourceslices", _DEVICES, namespaced=False
+)
+DEVICE_TAINT_RULE: "Kind[resource.DeviceTaintRule]" = Kind(
+    23, "DeviceTaintRule", "devicetaintrules", _DEVICES, namespaced=False
+)
+PRIORITY_CLASS: "Kind[scheduling.PriorityClass]" = Kind(
     24, "PriorityClass", "priorityclasses", "scheduling.k8s.io/v1", namespaced=False, short_names=("pc",)
 )
-SERVICE_ACCOUNT = Kind(25, "ServiceAccount", "serviceaccounts", short_names=("sa",))
-ROLE = Kind(26, "Role", "roles", _RBAC)
-ROLE_BINDING = Kind(27, "RoleBinding", "rolebindings", _RBAC)
-CLUSTER_ROLE = Kind(28, "ClusterRole", "clusterroles", _RBAC, namespaced=False)
-CLUSTER_ROLE_BINDING = Kind(29, "ClusterRoleBinding", "clusterrolebindings", _RBAC, namespaced=False)
-ENDPOINTS = Kind(30, "Endpoints", "endpoints", short_names=("ep",))
-SERVICE_CIDR = Kind(31, "ServiceCIDR", "servicecidrs", _NETWORKING, namespaced=False)
-IP_ADDRESS = Kind(32, "IPAddress", "ipaddresses", _NETWORKING, namespaced=False, short_names=("ip",))
-JOB = Kind(33, "Job", "jobs", "batch/v1", categories=_ALL)
-CRON_JOB = Kind(34, "CronJob", "cronjobs", "batch/v1", short_names=("cj",), categories=_ALL)
-STATEFUL_SET = Kind(
+SERVICE_ACCOUNT: "Kind[core.ServiceAccount]" = Kind(
+    25, "ServiceAccount", "serviceaccounts", short_names=("sa",)
+)
+ROLE: "Kind[rbac.Role]" = Kind(26, "Role", "roles", _RBAC)
+ROLE_BINDING: "Kind[rbac.RoleBinding]" = Kind(27, "RoleBinding", "rolebindings", _RBAC)
+CLUSTER_ROLE: "Kind[rbac.ClusterRole]" = Kind(28, "ClusterRole", "clusterroles", _RBAC, namespaced=False)
+CLUSTER_ROLE_BINDING: "Kind[rbac.ClusterRoleBinding]" = Kind(
+    29, "ClusterRoleBinding", "clusterrolebindings", _RBAC, namespaced=False
+)
+ENDPOINTS: "Kind[core.Endpoints]" = Kind(30, "Endpoints", "endpoints", short_names=("ep",))
+SERVICE_CIDR: "Kind[networking.ServiceCIDR]" = Kind(
+    31, "ServiceCIDR", "servicecidrs", _NETWORKING, namespaced=False
+)
+IP_ADDRESS: "Kind[networking.IPAddress]" = Kind(
+    32, "IPAddress", "ipaddresses", _NETWORKING, namespaced=False, short_names=("ip",)
+)
+JOB: "Kind[batch.Job]" = Kind(33, "Job", "jobs", "batch/v1", categories=_ALL)
+CRON_JOB: "Kind[batch.CronJob]" = Kind(
+    34, "CronJob", "cronjobs", "batch/v1", short_names=("cj",), categories=_ALL
+)
+STATEFUL_SET: "Kind[apps.StatefulSet]" = Kind(
     35, "StatefulSet", "statefulsets", "apps/v1", short_names=("sts",), categories=_ALL, scalable=True
 )
-CONTROLLER_REVISION = Kind(36, "ControllerRevision", "controllerrevisions", "apps/v1")
-DAEMON_SET = Kind(37, "DaemonSet", "daemonsets", "apps/v1", short_names=("ds",), categories=_ALL)
-POD_DISRUPTION_BUDGET = Kind(
+CONTROLLER_REVISION: "Kind[apps.ControllerRevision]" = Kind(
+    36, "ControllerRevision", "controllerrevisions", "apps/v1"
+)
+DAEMON_SET: "Kind[apps.DaemonSet]" = Kind(
+    37, "DaemonSet", "daemonsets", "apps/v1", short_names=("ds",), categories=_ALL
+)
+POD_DISRUPTION_BUDGET: "Kind[policy.PodDisruptionBudget]" = Kind(
     38, "PodDisruptionBudget", "poddisruptionbudgets", "policy/v1", short_names=("pdb",)
 )
-RESOURCE_QUOTA = Kind(39, "ResourceQuota", "resourcequotas", short_names=("quota",))
-LIMIT_RANGE = Kind(40, "LimitRange", "limitranges", short_names=("limits",))
-CERTIFICATE_SIGNING_REQUEST = Kind(
+RESOURCE_QUOTA: "Kind[core.ResourceQuota]" = Kind(
+    39, "ResourceQuota", "resourcequotas", short_names=("quota",)
+)
+LIMIT_RANGE: "Kind[core.LimitRange]" = Kind(40, "LimitRange", "limitranges", short_names=("limits",))
+CERTIFICATE_SIGNING_REQUEST: "Kind[certificates.CertificateSigningRequest]" = Kind(
     41,
     "CertificateSigningRequest",
     "certificatesigningrequests",
@@ -238,8 +322,10 @@ CERTIFICATE_SIGNING_REQUEST = Kind(
     namespaced=False,
     short_names=("csr",),
 )
-CLUSTER_TRUST_BUNDLE = Kind(42, "ClusterTrustBundle", "clustertrustbundles", _CERTIFICATES, namespaced=False)
-HORIZONTAL_POD_AUTOSCALER = Kind(
+CLUSTER_TRUST_BUNDLE: "Kind[certificates.ClusterTrustBundle]" = Kind(
+    42, "ClusterTrustBundle", "clustertrustbundles", _CERTIFICATES, namespaced=False
+)
+HORIZONTAL_POD_AUTOSCALER: "Kind[autoscaling_v2.HorizontalPodAutoscaler]" = Kind(
     43,
     "HorizontalPodAutoscaler",
     "horizontalpodautoscalers",
@@ -247,37 +333,49 @@ HORIZONTAL_POD_AUTOSCALER = Kind(
     short_names=("hpa",),
     categories=_ALL,
 )
-INGRESS = Kind(44, "Ingress", "ingresses", _NETWORKING, short_names=("ing",))
-INGRESS_CLASS = Kind(45, "IngressClass", "ingressclasses", _NETWORKING, namespaced=False)
-NETWORK_POLICY = Kind(46, "NetworkPolicy", "networkpolicies", _NETWORKING, short_names=("netpol",))
-CSI_DRIVER = Kind(47, "CSIDriver", "csidrivers", _STORAGE, namespaced=False)
-CSI_NODE = Kind(48, "CSINode", "csinodes", _STORAGE, namespaced=False)
-CSI_STORAGE_CAPACITY = Kind(49, "CSIStorageCapacity", "csistoragecapacities", _STORAGE)
-VOLUME_ATTACHMENT = Kind(50, "VolumeAttachment", "volumeattachments", _STORAGE, namespaced=False)
-FLOW_SCHEMA = Kind(51, "FlowSchema", "flowschemas", _FLOW_CONTROL, namespaced=False)
-PRIORITY_LEVEL_CONFIGURATION = Kind(
+INGRESS: "Kind[networking.Ingress]" = Kind(44, "Ingress", "ingresses", _NETWORKING, short_names=("ing",))
+INGRESS_CLASS: "Kind[networking.IngressClass]" = Kind(
+    45, "IngressClass", "ingressclasses", _NETWORKING, namespaced=False
+)
+NETWORK_POLICY: "Kind[networking.NetworkPolicy]" = Kind(
+    46, "NetworkPolicy", "networkpolicies", _NETWORKING, short_names=("netpol",)
+)
+CSI_DRIVER: "Kind[storage.CSIDriver]" = Kind(47, "CSIDriver", "csidrivers", _STORAGE, namespaced=False)
+CSI_NODE: "Kind[storage.CSINode]" = Kind(48, "CSINode", "csinodes", _STORAGE, namespaced=False)
+CSI_STORAGE_CAPACITY: "Kind[storage.CSIStorageCapacity]" = Kind(
+    49, "CSIStorageCapacity", "csistoragecapacities", _STORAGE
+)
+VOLUME_ATTACHMENT: "Kind[storage.VolumeAttachment]" = Kind(
+    50, "VolumeAttachment", "volumeattachments", _STORAGE, namespaced=False
+)
+FLOW_SCHEMA: "Kind[flowcontrol.FlowSchema]" = Kind(
+    51, "FlowSchema", "flowschemas", _FLOW_CONTROL, namespaced=False
+)
+PRIORITY_LEVEL_CONFIGURATION: "Kind[flowcontrol.PriorityLevelConfiguration]" = Kind(
     52, "PriorityLevelConfiguration", "prioritylevelconfigurations", _FLOW_CONTROL, namespaced=False
 )
-MUTATING_WEBHOOK_CONFIGURATION = _extension(
+MUTATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.MutatingWebhookConfiguration]" = _extension(
     53, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", _ADMISSION
 )
-VALIDATING_WEBHOOK_CONFIGURATION = _extension(
+VALIDATING_WEBHOOK_CONFIGURATION: "Kind[admissionregistration.ValidatingWebhookConfiguration]" = _extension(
     54, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", _ADMISSION
 )
-VALIDATING_ADMISSION_POLICY = _extension(
+VALIDATING_ADMISSION_POLICY: "Kind[admissionregistration.ValidatingAdmissionPolicy]" = _extension(
     55, "ValidatingAdmissionPolicy", "validatingadmissionpolicies", _ADMISSION
 )
-VALIDATING_ADMISSION_POLICY_BINDING = _extension(
-    56, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", _ADMISSION
+VALIDATING_ADMISSION_POLICY_BINDING: "Kind[admissionregistration.ValidatingAdmissionPolicyBinding]" = (
+    _extension(56, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", _ADMISSION)
 )
-CUSTOM_RESOURCE_DEFINITION = _extension(
+CUSTOM_RESOURCE_DEFINITION: "Kind[apiextensions.CustomResourceDefinition]" = _extension(
     57,
     "CustomResourceDefinition",
     "customresourcedefinitions",
     "apiextensions.k8s.io/v1",
     short_names=("crd", "crds"),
 )
-API_SERVICE = _extension(58, "APIService", "apiservices", "apiregistration.k8s.io/v1")
+API_SERVICE: "Kind[apiregistration.APIService]" = _extension(
+    58, "APIService", "apiservices", "apiregistration.k8s.io/v1"
+)
 
 # Every kind defined above, in that order.
 KINDS: tuple[Kind, ...] = tuple(kind for kind in list(globals().values()) if isinstance(kind, Kind))
@@ -287,7 +385,7 @@ BY_NAME: Mapping[str, Kind] = {kind.kind: kind for kind in KINDS}
 BY_PLURAL: Mapping[str, Kind] = {kind.plural: kind for kind in KINDS}
 
 
-class _ByMessage(dict["type[Message]", "Kind | None"]):
+class _ByMessage(dict["type[Message]", "Kind[Any] | None"]):
     """Finds a message's kind by the message's name, once."""
 
     def __missing__(self, message: "type[Message]") -> Kind | None:
@@ -300,26 +398,29 @@ class _ByMessage(dict["type[Message]", "Kind | None"]):
 _BY_MESSAGE = _ByMessage()
 
 
-def kind_of(obj: UntypedObject) -> Kind:
+def kind_of(obj: ObjectT) -> Kind[ObjectT]:
     """The kind of an object. A CustomObject and a caller's ParsedObject state their own.
 
     Raises: KeyError for a message that is only a part of objects.
     """
-    kind = _BY_MESSAGE[type(obj)]
-    if kind is not None:
-        return kind
+    kind: Kind[ObjectT] | None = _BY_MESSAGE[type(obj)]
+    return _custom_kind_of(obj) if kind is None else kind
+
+
+def _custom_kind_of(obj: Any) -> Kind[Any]:
+    # `isinstance` would have to load the class.
     if type(obj).__name__ == "CustomObject":
         return added_kind(obj.apiVersion.rpartition("/")[0], obj.kind, obj.plural, obj.namespaced)
-    custom: Kind | None = getattr(obj, "custom_kind", None)
-    if custom is None:
+    kind: Kind | None = getattr(obj, "custom_kind", None)
+    if kind is None:
         raise KeyError(type(obj))
-    return custom
+    return kind
 
 
-def api_version_of(obj: UntypedObject) -> str:
+def api_version_of(obj: ApiObject) -> str:
     """The apiVersion of an object: that of its kind, or a CustomObject's own."""
     kind = kind_of(obj)
-    return kind.api_version if kind.is_built_in else obj.apiVersion
+    return kind.api_version if kind.is_built_in else cast("custom.CustomObject", obj).apiVersion
 
 
 def kind_of_message(message: "type[Message]") -> Kind | None:
@@ -357,7 +458,7 @@ def kind_named(word: str) -> Kind | None:
     return None
 
 
-def wrap(obj: UntypedObject) -> "api.Object":
+def wrap(obj: ApiObject) -> "api.Object":
     """A copy of the object in the API's oneof."""
     from orchestra.pb import api_v1_pb2 as api
 
@@ -366,19 +467,18 @@ def wrap(obj: UntypedObject) -> "api.Object":
     return envelope
 
 
-def unwrap(envelope: "api.Object") -> UntypedObject:
-    """The object in the API's oneof, None if there is none."""
+def unwrap(envelope: "api.Object") -> Any:
+    """The object in the API's oneof, None if there is none. Only the caller knows which kind to expect."""
     which = envelope.WhichOneof("object")
     return getattr(envelope, which) if which else None
 
 
-def metadata_of(obj: UntypedObject) -> "meta.ObjectMeta":
-    """The object's metadata, typed."""
-    found: meta.ObjectMeta = obj.metadata
-    return found
+def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
+    """The object's metadata."""
+    return obj.metadata
 
 
-def name_of(obj: UntypedObject) -> str:
+def name_of(obj: ApiObject) -> str:
     """`namespace/name`, or `name` where the kind has no namespace: for logs."""
-    found = metadata_of(obj)
+    found = obj.metadata
     return f"{found.namespace}/{found.name}" if found.namespace else found.name

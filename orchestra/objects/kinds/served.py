@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from orchestra.pb import api_v1_custom_pb2 as api
 
 
-class CustomKind(Kind):
+class CustomKind(Kind["ParsedObject"]):
     """One served version of a custom kind."""
 
     is_built_in = False

@@ -1,10 +1,9 @@
 """ReplicaSet: keeps a number of equal pods running. Most are created by Deployments."""
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD, ObjectT, UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -37,10 +36,9 @@ DOCS = {
         "terminatingReplicas": "Terminating pods.",
     },
 }
-T = TypeVar("T")
 
 
-class ReplicasStrategy(WorkloadStrategy[T]):
+class ReplicasStrategy(WorkloadStrategy[ObjectT]):
     """The table and description of ReplicaSets and ReplicationControllers."""
 
     name_is_used_in = "Pod names and hostnames"

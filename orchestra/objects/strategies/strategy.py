@@ -5,9 +5,9 @@ correspond to Kubernetes' registry strategies, printers and describers.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple
 
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT, UntypedObject
 from orchestra.objects.printers.ages import age
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from orchestra.objects.validation.violations import Findings
     from orchestra.pb import core, meta
 
-T = TypeVar("T")
+
 # The metadata that writers set themselves.
 WRITERS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
@@ -30,7 +30,7 @@ class Related(NamedTuple):
     fields: str = ""
 
 
-class Subresource(Generic[T]):
+class Subresource(Generic[ObjectT]):
     """A part of the spec that is written on its own. Writers send the whole object; the rest is ignored."""
 
     # Whether a change of the spec through the subresource raises metadata.generation.
@@ -38,15 +38,15 @@ class Subresource(Generic[T]):
     # The metadata that a strict write of the subresource also changes.
     metadata: tuple[str, ...] = ()
 
-    def copy(self, target: T, source: T) -> None:
+    def copy(self, target: ObjectT, source: ObjectT) -> None:
         """Copies the part from the written object to a copy of the stored one."""
         raise NotImplementedError
 
-    def validate(self, found: "Findings", new: T, old: T) -> None:
+    def validate(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
         """Checks a write of the subresource."""
 
 
-class Strategy(Generic[T]):
+class Strategy(Generic[ObjectT]):
     """The rules, table, description and documentation of one kind.
 
     Methods that prepare or default an object change it in place.
@@ -86,89 +86,89 @@ class Strategy(Generic[T]):
     # What `explain` says of the kind's messages and their fields; of a message itself under "".
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
-    def set_defaults(self, obj: T) -> None:
+    def set_defaults(self, obj: ObjectT) -> None:
         """Fills in fields that a manifest leaves out. Doing so twice changes nothing."""
 
-    def prepare_create(self, obj: T, now_ns: int) -> None:
+    def prepare_create(self, obj: ObjectT, now_ns: int) -> None:
         """Sets what only the server may set on a new object. Its status is empty."""
 
-    def prepare_update(self, new: T, old: T, now_ns: int) -> None:
+    def prepare_update(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
         """Carries over from `old` what an update may not change or need not repeat."""
 
-    def is_new_generation(self, new: T, old: T) -> bool:
+    def is_new_generation(self, new: ObjectT, old: ObjectT) -> bool:
         """Whether an update that changes only metadata raises metadata.generation all the same."""
         return False
 
-    def prepare_status_update(self, new: T, old: T) -> None:
+    def prepare_status_update(self, new: ObjectT, old: ObjectT) -> None:
         """Corrects the parts of a written status that its writer does not decide."""
 
-    def stamp_subresource_update(self, new: T, old: T, now_ns: int) -> None:
+    def stamp_subresource_update(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
         """Fills in the times that a write of the status or of another subresource has left out."""
 
-    def prepare_delete(self, obj: T) -> None:
+    def prepare_delete(self, obj: ObjectT) -> None:
         """Marks an object whose deletion begins, beyond metadata.deletionTimestamp."""
 
-    def grace_seconds(self, obj: T, options: "meta.DeleteOptions") -> int:
+    def grace_seconds(self, obj: ObjectT, options: "meta.DeleteOptions") -> int:
         """How long a deleted object stays so that it can stop."""
         return 0
 
-    def is_held(self, obj: T) -> bool:
+    def is_held(self, obj: ObjectT) -> bool:
         """Whether something other than metadata.finalizers keeps a deleted object."""
         return False
 
-    def validate_written(self, found: "Findings", obj: T, old: T | None) -> None:
+    def validate_written(self, found: "Findings", obj: ObjectT, old: ObjectT | None) -> None:
         """Checks for mistakes that `set_defaults` or a `prepare_` method is going to mend.
 
         Kubernetes refuses them, and so does a strict write. old: the stored object, None at a create.
         """
 
-    def validate(self, found: "Findings", obj: T) -> None:
+    def validate(self, found: "Findings", obj: ObjectT) -> None:
         """Checks the fields of an object, at each create and update."""
 
-    def validate_create(self, found: "Findings", obj: T) -> None:
+    def validate_create(self, found: "Findings", obj: ObjectT) -> None:
         """Checks what holds for new objects only."""
 
-    def validate_update(self, found: "Findings", new: T, old: T) -> None:
+    def validate_update(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
         """Checks that fields which cannot change have not changed."""
 
-    def validate_status_update(self, found: "Findings", new: T, old: T) -> None:
+    def validate_status_update(self, found: "Findings", new: ObjectT, old: ObjectT) -> None:
         """Checks a written status."""
 
-    def warnings(self, obj: T) -> "Iterable[Violation]":
+    def warnings(self, obj: ObjectT) -> "Iterable[Violation]":
         """Finds settings that are valid and do not work as their author may expect."""
         return ()
 
-    def update_warnings(self, new: UntypedObject, old: UntypedObject) -> "Iterable[Violation]":
+    def update_warnings(self, new: ObjectT, old: ObjectT) -> "Iterable[Violation]":
         """The warnings of an update. Those about a pod template are repeated only with a new generation."""
         if self.pod_template(new) is not None and new.metadata.generation == old.metadata.generation:
             return ()
         return self.warnings(new)
 
-    def status_warnings(self, obj: T) -> "Iterable[Violation]":
+    def status_warnings(self, obj: ObjectT) -> "Iterable[Violation]":
         """The warnings of a write of the status."""
         return ()
 
-    def kubernetes_path(self, obj: T) -> "Callable[[str], str]":
+    def kubernetes_path(self, obj: ObjectT) -> "Callable[[str], str]":
         """Translates the paths of the object's violations, where Kubernetes' depend on the object."""
         return str
 
-    def pod_selector(self, obj: T) -> str | None:
+    def pod_selector(self, obj: ObjectT) -> str | None:
         """The label selector by which the object selects pods, None for kinds that select none."""
         return None
 
-    def pod_template(self, obj: T) -> "core.PodTemplateSpec | None":
+    def pod_template(self, obj: ObjectT) -> "core.PodTemplateSpec | None":
         """The template that the object's pods are made from, None for kinds that have none."""
         return None
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: ObjectT, now_ns: int) -> list[str]:
         """The cells of an object, under `columns` and then `wide_columns`."""
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
-    def related(self, obj: T) -> Related | list[Related] | None:
+    def related(self, obj: ObjectT) -> Related | list[Related] | None:
         """The objects that `describe` needs beside this one."""
         return None
 
-    def describe(self, out: "Description", obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: "Description", obj: ObjectT, related: Sequence[Any]) -> None:
         """Writes the description of an object, without its events. By default it has every field."""
         from orchestra.objects.printers.fields import describe_object
 
@@ -176,7 +176,7 @@ class Strategy(Generic[T]):
         describe_object(out, obj)
 
 
-class WorkloadStrategy(Strategy[T]):
+class WorkloadStrategy(Strategy[ObjectT]):
     """Kinds that create pods from spec.template and select them by spec.selector."""
 
     def warnings(self, obj: UntypedObject) -> "Iterable[Violation]":
@@ -194,7 +194,7 @@ class WorkloadStrategy(Strategy[T]):
         return template
 
 
-def strategy_of(kind: Kind) -> Strategy[Any]:
+def strategy_of(kind: Kind[ObjectT]) -> Strategy[ObjectT]:
     """The strategy of a kind, from the kind's module, which loads at the first call."""
-    found: Strategy[Any] = kind.module.STRATEGY
+    found: Strategy[ObjectT] = kind.module.STRATEGY
     return found

@@ -18,6 +18,7 @@ from orchestra.store.informer.informer import (
     InformerStatus,
     Report,
     controller,
+    latest,
     node_name,
     owners,
 )
@@ -36,6 +37,7 @@ __all__ = [
     "Key",
     "Report",
     "controller",
+    "latest",
     "node_name",
     "owners",
 ]

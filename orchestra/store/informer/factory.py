@@ -1,9 +1,10 @@
 """The informers of a process, which all its readers share."""
 
 from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.trimmed_objects import outline_of
 from orchestra.store.change_detection import ALL_PARTS
 from orchestra.store.informer.informer import Handler, Informer, Report, log_unreadable
@@ -19,13 +20,13 @@ class Informers:
     def __init__(self, objects: ObjectStore, unreadable: Report = log_unreadable) -> None:
         self._objects = objects
         self._unreadable = unreadable
-        self._informers: dict[Kind, Informer] = {}
+        self._informers: dict[Kind, Informer[Any]] = {}
         self._supervisor: Supervisor | None = None
         self._followers: list[Callable[[Kind], None]] = []
         # The names of the informers' tasks.
         self._tasks: dict[Kind, str] = {}
 
-    def of(self, kind: Kind) -> Informer:
+    def of(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
         """The informer of a kind, created at first use. It runs while run() does."""
         informer = self._informers.get(kind)
         if informer is None:
@@ -35,7 +36,7 @@ class Informers:
             self._start(informer)
         return informer
 
-    def find(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+    def find(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns a cached object, or None if there is none."""
         return self.of(kind).get(namespace, name)
 

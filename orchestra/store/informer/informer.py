@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co
 from orchestra.objects.trimmed_objects import cut_for_outline
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.change_detection import ALL_PARTS
@@ -19,7 +20,7 @@ from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEven
 
 log = get_logger("store.informer")
 
-Handler = Callable[[UntypedObject | None, UntypedObject | None], None]
+Handler = Callable[[ObjectT | None, ObjectT | None], None]
 Report = Callable[[UnreadableObject], None]
 
 RETRY_INITIAL_MS = 50
@@ -37,18 +38,25 @@ def log_unreadable(error: UnreadableObject) -> None:
     log.warning("an object cannot be read", why=error)
 
 
-def owners(obj: UntypedObject) -> Iterable[str]:
+def latest(old: ObjectT | None, new: ObjectT | None) -> ObjectT:
+    """The object that a handler is called for: its new state, or its last state if it was deleted."""
+    obj = old if new is None else new
+    assert obj is not None
+    return obj
+
+
+def owners(obj: ApiObject) -> Iterable[str]:
     """The uids of an object's owners."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
 
-def controller(obj: UntypedObject) -> Iterable[str]:
+def controller(obj: ApiObject) -> Iterable[str]:
     """The uid of the owner that controls an object."""
     return [owner.uid for owner in obj.metadata.ownerReferences[:] if owner.controller]
 
 
-def node_name(obj: UntypedObject) -> Iterable[str]:
-    """The node that a pod is bound to, "" for a pending one."""
+def node_name(obj: Any) -> Iterable[str]:
+    """The `spec.nodeName` of an object of any kind that has that field. It is "" for a pending pod."""
     return [obj.spec.nodeName]
 
 
@@ -63,7 +71,7 @@ class InformerStatus:
     index_errors: int = 0
 
 
-class Informer(ObjectCache):
+class Informer(ObjectCache[ObjectT_co]):
     """The objects of one kind, in memory, as of `revision`.
 
     `synced` is set after the first full list. A key that holds no object goes to `unreadable`, and its last
@@ -74,12 +82,12 @@ class Informer(ObjectCache):
     def __init__(
         self,
         objects: ObjectStore,
-        kind: Kind,
+        kind: Kind[ObjectT_co],
         unreadable: Report = log_unreadable,
-        outline: Callable[[UntypedObject], UntypedObject] | None = None,
+        outline: Callable[[ObjectT_co], ObjectT_co] | None = None,
         decoded_max: int = DECODED_MAX,
     ) -> None:
-        def decode(stored: bytes, revision: int) -> UntypedObject:
+        def decode(stored: bytes, revision: int) -> ObjectT_co:
             return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
 
         fields = kind.message.DESCRIPTOR.fields_by_name
@@ -97,7 +105,7 @@ class Informer(ObjectCache):
         self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
         # Each handler with the parts whose updates it wants.
-        self._handlers: tuple[tuple[Handler, int], ...] = ()
+        self._handlers: tuple[tuple[Handler[ObjectT_co], int], ...] = ()
         # For a handler: the parts that its update may have touched. See `orchestra.store.change_detection`.
         self.changed = ALL_PARTS
         # Whether the cache has only a part of the watch's last batch, or may lack it whole.
@@ -109,12 +117,12 @@ class Informer(ObjectCache):
         self.listed_revision = 0
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
-        self._watch: ObjectWatch | None = None
+        self._watch: ObjectWatch[ObjectT_co] | None = None
         self._gathering: Gathering | None = None
         self.add_index(BY_OWNER, owners, of_metadata=True)
         self.add_index(BY_CONTROLLER, controller, of_metadata=True)
         self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
-        if "spec" in fields and hasattr(kind.new().spec, "nodeName"):
+        if hasattr(getattr(kind.new(), "spec", None), "nodeName"):
             self.add_index(BY_NODE, node_name)
 
     @property
@@ -127,7 +135,7 @@ class Informer(ObjectCache):
         return InformerStatus(len(self), self._revision, self._lists, self._handler_errors, self.index_errors)
 
     def subscribe(
-        self, handler: Handler, *, replays: bool = True, parts: int = ALL_PARTS
+        self, handler: Handler[ObjectT_co], *, replays: bool = True, parts: int = ALL_PARTS
     ) -> Callable[[], None]:
         """Calls `handler(old, new)` for every later change and, if it `replays`, for each cached object.
 
@@ -144,12 +152,12 @@ class Informer(ObjectCache):
 
         return unsubscribe
 
-    async def subscribe_in_slices(self, handler: Handler) -> Callable[[], None]:
+    async def subscribe_in_slices(self, handler: Handler[ObjectT_co]) -> Callable[[], None]:
         """Does what `subscribe` does, for a cache that may be large. It returns after the replay."""
         told: set[Key] = set()
 
-        def meanwhile(old: UntypedObject | None, new: UntypedObject | None) -> None:
-            key = self._key(old if new is None else new)
+        def meanwhile(old: "ObjectT_co | None", new: "ObjectT_co | None") -> None:
+            key = self._key(latest(old, new))
             is_known = key in told
             told.add(key)
             if is_known or new is not None:
@@ -259,15 +267,15 @@ class Informer(ObjectCache):
                 self._is_applying = self._is_reading_ahead = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
-    def _key(self, obj: UntypedObject) -> Key:
+    def _key(self, obj: ApiObject) -> Key:
         metadata = obj.metadata
         return metadata.namespace, metadata.name
 
-    async def _list(self, watch: ObjectWatch) -> None:
+    async def _list(self, watch: ObjectWatch[ObjectT_co]) -> None:
         """Replaces the cache by a new list. Subscribers see the differences only, and the deletions first."""
         self._is_applying = True
         gone = dict.fromkeys(self.all_keys())
-        changed = list[ObjectEvent]()
+        changed: list[ObjectEvent[ObjectT_co]] = []
         is_first = not gone
         async for batch in watch:
             for event in batch.events:
@@ -291,7 +299,7 @@ class Informer(ObjectCache):
                 self.synced.set()
                 return
 
-    async def _apply(self, batch: ObjectBatch) -> None:
+    async def _apply(self, batch: ObjectBatch[ObjectT_co]) -> None:
         """Gives way between revisions only, so that nobody sees a part of a transaction."""
         self._is_applying = True
         revision = 0
@@ -304,7 +312,7 @@ class Informer(ObjectCache):
         self._is_applying = False
         self._advance(batch.revision)
 
-    def _read(self, event: ObjectEvent) -> UntypedObject | None:
+    def _read(self, event: ObjectEvent[ObjectT_co]) -> ObjectT_co | None:
         try:
             if self._outline is None:
                 return event.obj
@@ -312,11 +320,12 @@ class Informer(ObjectCache):
             return self._outline((event if cut is event.value else event.with_object(event.type, cut)).obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
-                return error.stand_in
+                stand_in: ObjectT_co = error.stand_in
+                return stand_in
             self._unreadable(error)
             return None
 
-    def _change(self, key: Key, new: UntypedObject | None, event: ObjectEvent | None) -> None:
+    def _change(self, key: Key, new: ObjectT_co | None, event: ObjectEvent[ObjectT_co] | None) -> None:
         old = self.get(*key)
         if old is None and new is None:
             return
@@ -332,9 +341,9 @@ class Informer(ObjectCache):
 
     def _tell(
         self,
-        handlers: Iterable[tuple[Handler, int]],
-        old: UntypedObject | None,
-        new: UntypedObject | None,
+        handlers: Iterable[tuple[Handler[ObjectT_co], int]],
+        old: ObjectT_co | None,
+        new: ObjectT_co | None,
         parts: int = ALL_PARTS,
     ) -> None:
         is_update = old is not None and new is not None
@@ -346,7 +355,7 @@ class Informer(ObjectCache):
                 handler(old, new)
             except Exception as error:  # noqa: BLE001 - a subscriber's defect must not stop the others
                 self._handler_errors += 1
-                name = "/".join(self._key(old if new is None else new))
+                name = "/".join(self._key(latest(old, new)))
                 log.error("an informer's handler has failed", error, kind=self.kind.resource, object=name)
 
     async def empty(self) -> None:

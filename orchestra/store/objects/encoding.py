@@ -10,12 +10,19 @@ objects that are sent have them expanded, and `public` does the same for a decod
 """
 
 from collections import OrderedDict
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, SECRET, Kind, UntypedObject
+from orchestra.objects.kinds import (
+    CUSTOM_RESOURCE_DEFINITION,
+    SECRET,
+    ApiObject,
+    Kind,
+    ObjectT,
+)
 from orchestra.objects.ownership.packing import MARK, expanded, public
 from orchestra.store.mvcc.model import KeyValue
 
@@ -68,10 +75,10 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
 class UnreadableObject(InternalError):
     """A key of the store holds no object of its kind. `stand_in` has only the object's name and namespace."""
 
-    stand_in: UntypedObject
+    stand_in: Any
 
 
-def name_only(kind: Kind, key: bytes) -> UntypedObject:
+def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
     """Returns an object with nothing but the name and the namespace that its key has."""
     obj = kind.new()
     namespace, _, obj.metadata.name = key.decode(errors="replace").removeprefix(kind.prefix).rpartition("/")
@@ -99,14 +106,13 @@ def encoded(kind: Kind, kv: KeyValue) -> bytes:
     return with_revision(kind, kv.key, kv.value, kv.mod_revision)
 
 
-def stored(obj: UntypedObject) -> bytes:
+def stored(obj: ApiObject) -> bytes:
     """Encodes the object for the store; clears its resourceVersion.
 
     Equal objects have equal bytes (maps are sorted), so that a write without changes can be skipped.
     """
     obj.metadata.ClearField("resourceVersion")
-    data: bytes = obj.SerializeToString(deterministic=True)
-    return data
+    return obj.SerializeToString(deterministic=True)
 
 
 class Decoder:
@@ -117,15 +123,15 @@ class Decoder:
     """
 
     def __init__(self) -> None:
-        self._objects: OrderedDict[tuple[bytes, int], tuple[UntypedObject, int]] = OrderedDict()
+        self._objects: OrderedDict[tuple[bytes, int], tuple[Any, int]] = OrderedDict()
         self._bytes = 0
         self.decoded = 0
 
-    def decode(self, kind: Kind, kv: KeyValue) -> UntypedObject:
+    def decode(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
         """The object of a key, with its resourceVersion."""
         return self.at(kind, kv.key, kv.value, kv.mod_revision)
 
-    def metadata_only(self, kind: Kind, kv: KeyValue) -> UntypedObject:
+    def metadata_only(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
         """The object of a key with nothing but its metadata. It is not cached. Raises: InternalError."""
         whole = with_revision(kind, kv.key, kv.value, kv.mod_revision, packed=True)
         size, start = read_varint(whole, 1)
@@ -134,12 +140,12 @@ class Decoder:
         except DecodeError as error:
             raise _foreign(kind, kv.key) from error
 
-    def at(self, kind: Kind, key: bytes, value: bytes, revision: int) -> UntypedObject:
+    def at(self, kind: Kind[ObjectT], key: bytes, value: bytes, revision: int) -> ObjectT:
         """The object encoded in `value`, with this revision as resourceVersion.
 
         Raises: InternalError for bytes that are not an object of the kind.
         """
-        found = self._objects.get((key, revision))
+        found: tuple[ObjectT, int] | None = self._objects.get((key, revision))
         if found is not None:
             self._objects.move_to_end((key, revision))
             return found[0]
@@ -151,13 +157,13 @@ class Decoder:
         self._keep((key, revision), obj, len(value))
         return obj
 
-    def remember(self, obj: UntypedObject, key: bytes, size: int, revision: int) -> UntypedObject:
+    def remember(self, obj: ObjectT, key: bytes, size: int, revision: int) -> ObjectT:
         """Caches an object that was just written, so that watches need not decode it."""
         obj.metadata.resourceVersion = str(revision)
         self._keep((key, revision), obj, size)
         return obj
 
-    def _keep(self, at: tuple[bytes, int], obj: UntypedObject, size: int) -> None:
+    def _keep(self, at: tuple[bytes, int], obj: ApiObject, size: int) -> None:
         if at in self._objects or at[0].startswith(_UNCACHED):
             return
         self._objects[at] = (obj, size)

@@ -1,10 +1,10 @@
 """How a write is asked for, beside what it writes."""
 
 from collections.abc import Callable
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 
 
@@ -31,12 +31,13 @@ class WriteOptions:
     # The fields that it changes keep their managers.
     keeps_managers: bool = False
     # Objects that the writer plans to create first. In a dry run, admission sees them if they do not exist.
-    planned: tuple[UntypedObject, ...] = ()
+    planned: tuple[Any, ...] = ()
     # Annotations that the writer sees only if it has written them. An update that lacks them keeps them.
     hidden_annotations: tuple[str, ...] = ()
 
-    def planned_object(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
+    def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns the planned object with this name, or None. Only a dry run may rely on it."""
+        each: ObjectT
         for each in self.planned:
             if kind_of(each) is kind and (each.metadata.namespace, each.metadata.name) == (namespace, name):
                 return each

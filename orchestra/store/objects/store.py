@@ -3,11 +3,12 @@
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Any
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, InternalError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
@@ -59,7 +60,7 @@ class ObjectStore(PodWriter):
         rng: random.Random | None = None,
         guards: Sequence[Compare] = (),
         decoder: Decoder | None = None,
-        plugins: Sequence[Plugin] = (),
+        plugins: Sequence[Plugin[Any]] = (),
         kinds: Registry | None = None,
         remote: Remote | None = None,
         reviewers: Sequence[Reviewer] = (),
@@ -139,7 +140,7 @@ class ObjectStore(PodWriter):
                 except AlreadyExists:
                     continue
 
-    async def converted(self, objects: Sequence[UntypedObject], form: Resource) -> Sequence[UntypedObject]:
+    async def converted(self, objects: Sequence[ObjectT], form: Resource) -> Sequence[ObjectT]:
         """Custom objects of any versions in the version `form`, as the API serves them; others as they are.
 
         It may call the definition's conversion webhook. An object that needs no change is not copied.
@@ -148,8 +149,8 @@ class ObjectStore(PodWriter):
         return objects if form.stored.is_built_in else await self._custom.converter.served(objects, form)
 
     async def converted_after_write(
-        self, objects: Sequence[UntypedObject], form: Resource, warn: Callable[[str], None]
-    ) -> Sequence[UntypedObject]:
+        self, objects: Sequence[ObjectT], form: Resource, warn: Callable[[str], None]
+    ) -> Sequence[ObjectT]:
         """converted(), for the answer to a write that has taken effect and therefore must not fail.
 
         If the conversion fails, it warns and returns the objects with nothing but their metadata.
@@ -158,9 +159,12 @@ class ObjectStore(PodWriter):
             return await self.converted(objects, form)
         except InternalError as error:
             warn(f"the request has taken effect, but its answer has only metadata: {error.message}")
-            return [form.adopt(type(obj)(metadata=obj.metadata)) for obj in objects]
+            bare = [type(obj)() for obj in objects]
+            for copy, obj in zip(bare, objects, strict=True):
+                copy.metadata.CopyFrom(obj.metadata)
+            return [form.adopt(obj) for obj in bare]
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
+    async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
         """Reads one object. Raises: NotFound."""
         return self.decoder.decode(kind, await self._retrier.read(kind, namespace, name))
 
@@ -173,14 +177,14 @@ class ObjectStore(PodWriter):
 
     async def list(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str = "",
         *,
         labels: Selector | None = None,
         fields: FieldSelector | None = None,
         limit: int = 0,
         continue_: str = "",
-    ) -> Page:
+    ) -> Page[ObjectT]:
         """The objects of a namespace ("": of all) at one revision, in the order of their keys.
 
         Raises: BadRequest for an invalid continue token; Expired when its revision is compacted.
@@ -220,7 +224,7 @@ class ObjectStore(PodWriter):
 
     def watch(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str = "",
         *,
         labels: Selector | None = None,
@@ -229,7 +233,7 @@ class ObjectStore(PodWriter):
         initial: bool | None = None,
         shared: bool = True,
         form: Resource | None = None,
-    ) -> ObjectWatch:
+    ) -> ObjectWatch[ObjectT]:
         """Changes after `revision`; with None or 0, first an ADDED event for each existing object.
 
         initial: True sends the existing objects first, not older than `revision`; False never does.

@@ -1,7 +1,5 @@
 """Finds where a server listens, and through which agent a master gets there."""
 
-from typing import cast
-
 from orchestra.base.errors import NotFound
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
@@ -11,7 +9,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.workloads.scale_to_zero import is_waiting, wakes
-from orchestra.pb import core, discovery
+from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import RemoteError, Server, Why
@@ -26,7 +24,7 @@ async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], 
         return [Place(server.host, server.port)], False
     namespace, name = server.service
     try:
-        service = cast(core.Service, await objects.get(SERVICE, namespace, name))
+        service = await objects.get(SERVICE, namespace, name)
     except NotFound:
         raise RemoteError(Why.NO_SERVICE, f'service "{name}" not found') from None
     if service.spec.type == "ExternalName":
@@ -35,7 +33,7 @@ async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], 
     if not ports:
         raise RemoteError(Why.NO_SERVICE, f'no service port {server.port} found for service "{name}"')
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
-    listed = cast(list[discovery.EndpointSlice], slices.items)
+    listed = slices.items
     found = ready_endpoints(service, listed, ports[0].name)
     if not found and not wakes(listed):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods.

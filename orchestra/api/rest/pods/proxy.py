@@ -89,7 +89,7 @@ class Proxy:
     async def _slices(self, service: core.Service) -> list[discovery.EndpointSlice]:
         labels = parse_label_selector(f"{SERVICE_NAME}={service.metadata.name}")
         found = await self._objects.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)
-        return cast(list[discovery.EndpointSlice], found.items)
+        return found.items
 
     async def _to_endpoint(
         self, call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]

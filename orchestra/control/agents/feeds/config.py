@@ -10,7 +10,7 @@ from orchestra.objects.kinds import CONFIG_MAP, SECRET, UntypedObject, kind_of
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.trust_bundles import config_name, projected_bundles
 from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.store.informer import Informer, Informers
 
 # The singular name of the kind, the namespace and the name.
 _Config = tuple[str, str, str]
@@ -36,7 +36,7 @@ class ConfigFeed:
         self._sessions = sessions
         self._stored = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)
-        self.informers = (self._bundles.informer, *self._stored.values())
+        self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._stored.values())
         # For each object, how many pods of each node refer to it; and for each node, those objects.
         self._users: dict[_Config, Counter[str]] = {}
         self._used: dict[str, dict[_Config, None]] = {}

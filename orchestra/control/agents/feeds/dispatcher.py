@@ -109,7 +109,7 @@ class Feed:
 
     async def wait_current(self, revision: int) -> None:
         """Returns once the informers have seen everything up to a revision. Raises: DeadlineExceeded."""
-        for informer in (
+        informers: tuple[Informer, ...] = (
             self.pods,
             self._services,
             self._slices,
@@ -117,7 +117,8 @@ class Feed:
             *self.network.informers,
             *self._volumes.informers,
             *self.policies.informers,
-        ):
+        )
+        for informer in informers:
             await informer.wait_revision(revision)
         await self.policies.settled()
 

@@ -21,7 +21,7 @@ from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, 
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import BY_NODE, Informers
+from orchestra.store.informer import BY_NODE, Informers, latest
 
 if TYPE_CHECKING:
     from orchestra.objects.traffic.groups import Order
@@ -134,7 +134,7 @@ class PolicyFeed:
     def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if self._needs is None:
             self._begin()
-        self._changed_policies[key_of(new or old)] = None
+        self._changed_policies[key_of(latest(old, new))] = None
         self._wake()
 
     def _namespace_changed(self, old: core.Namespace | None, new: core.Namespace | None) -> None:
@@ -151,7 +151,7 @@ class PolicyFeed:
 
     def _endpoints_changed(self, old: core.Endpoints | None, new: core.Endpoints | None) -> None:
         """Compiles the egress policies again when a master comes or goes. `traffic.api_access` says why."""
-        if self._needs is not None and key_of(new or old) == API_SERVICE:
+        if self._needs is not None and key_of(latest(old, new)) == API_SERVICE:
             with_egress = (each for each in self._policies.list() if each.spec.egress)
             self._changed_policies.update(dict.fromkeys(map(key_of, with_egress)))
             self._wake()

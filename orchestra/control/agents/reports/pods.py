@@ -27,7 +27,7 @@ from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import meta
+from orchestra.pb import core, meta
 from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects import ObjectStore, authors
 from orchestra.store.objects.worker_pool import run_workers, sleep_relieved
@@ -52,7 +52,7 @@ class PodReportWriter:
     def __init__(
         self,
         objects: ObjectStore,
-        pods: Informer,
+        pods: Informer[core.Pod],
         node: str,
         writes: asyncio.Semaphore,
         *,

@@ -136,8 +136,8 @@ class VolumeReportWriter:
             volume = await objects.mutate(PERSISTENT_VOLUME, "", name, change)
             if volumes.node_of(volume) != volumes.node_of(before):
                 await self._remove_pods(volume, volumes.node_of(before))
-        elif volume := brought_back(self._node, report, self._restored_ns):
-            volume = await objects.create(volume)
+        elif restored := brought_back(self._node, report, self._restored_ns):
+            volume = await objects.create(restored)
         else:
             return
         found = volume.metadata.annotations.get(FOUND)

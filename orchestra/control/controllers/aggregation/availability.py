@@ -22,6 +22,7 @@ from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, UntypedObject
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, waking_replicas
+from orchestra.store.informer import Informer
 from orchestra.store.objects.extension_client import routine
 
 # A server that hangs holds a worker for the time of one check.
@@ -52,10 +53,10 @@ class AvailabilityReconciler:
         self._waking_ns: dict[str, int] = {}
         # How many checks in a row have failed.
         self._failures: dict[str, int] = {}
-        self._named, self._services, self._slices = map(
-            context.informers.of, (API_SERVICE, SERVICE, ENDPOINT_SLICE)
-        )
-        self.informers = (self._named, self._slices, *sleepers.informers)
+        self._named = context.informers.of(API_SERVICE)
+        self._services = context.informers.of(SERVICE)
+        self._slices = context.informers.of(ENDPOINT_SLICE)
+        self.informers: tuple[Informer, ...] = (self._named, self._slices, *sleepers.informers)
         self._named.add_index(_BY_BACKEND, _backend)
         self._slices.add_index(BY_SERVICE, service_of)
         self._named.subscribe(self._api_changed)

@@ -21,7 +21,11 @@ class RolesReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self.informers = tuple(map(context.informers.of, (CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE)))
+        self.informers = (
+            context.informers.of(CLUSTER_ROLE),
+            context.informers.of(CLUSTER_ROLE_BINDING),
+            context.informers.of(ROLE),
+        )
         for informer in self.informers:
             informer.subscribe(self._changed)
 

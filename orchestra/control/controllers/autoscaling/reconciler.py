@@ -35,6 +35,7 @@ from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
+from orchestra.store.informer import latest
 
 _BY_TARGET: Final = "target"
 # A decision looks at every pod, so the next one waits this long for each, and at most a second.
@@ -92,7 +93,7 @@ class AutoscalersReconciler:
 
     def _autoscaler_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if old is None or new is None or old.spec != new.spec:
-            self.queue.add(key_of(new or old))
+            self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
         if pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
@@ -100,7 +101,7 @@ class AutoscalersReconciler:
 
     def _target_changed(self, old: UntypedObject, new: UntypedObject) -> None:
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
-            namespace, name = key_of(new or old)
+            namespace, name = key_of(latest(old, new))
             place = f"{namespace}/{kind_of(new or old).kind}/{name}"
             for autoscaler in self._autoscalers.by_index(_BY_TARGET, place):
                 self.queue.add(key_of(autoscaler))

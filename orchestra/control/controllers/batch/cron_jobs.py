@@ -19,7 +19,7 @@ from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.objects.kinds import CRON_JOB, JOB
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
-from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.informer import BY_CONTROLLER, latest
 
 
 class CronJobsReconciler:
@@ -37,7 +37,7 @@ class CronJobsReconciler:
         self._notices: dict[Key, cron_jobs.Notice] = {}
         # For each CronJob, the uids of the running Jobs for which UnexpectedJob was recorded.
         self._unexpected: dict[Key, set[str]] = {}
-        self._crons.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
+        self._crons.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:

@@ -109,7 +109,7 @@ class ExpiredJobsReconciler:
         return [key_of(job) for job in self._jobs.list() if _expiry(job) is not None]
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
-        if _expiry(new) is not None:
+        if new is not None and _expiry(new) is not None:
             self.queue.add(key_of(new))
 
     async def reconcile(self, key: Key) -> Outcome:

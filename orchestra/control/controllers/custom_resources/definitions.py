@@ -136,7 +136,11 @@ class CleanupReconciler:
             self._empty_since.pop(old.metadata.name, None)
 
     def _object_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        if new is None and _is_ending(self._definitions.get("", name := kind_of(old).resource)):
+        if (
+            new is None
+            and old is not None
+            and _is_ending(self._definitions.get("", name := kind_of(old).resource))
+        ):
             self.queue.add(name)
 
     async def reconcile(self, key: str) -> Outcome:

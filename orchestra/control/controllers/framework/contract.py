@@ -14,7 +14,7 @@ from orchestra.control.controllers.framework.pod_bursts import PodBursts
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.selector_index import PodSelections
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD, ApiObject
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import NO_TERM
@@ -30,7 +30,7 @@ COOLDOWN_NS_EACH = 50_000
 COOLDOWN_NS_MAX = 200_000_000
 
 
-def key_of(obj: UntypedObject) -> Key:
+def key_of(obj: ApiObject) -> Key:
     """The key of an object."""
     return obj.metadata.namespace, obj.metadata.name
 

@@ -60,7 +60,7 @@ class PodSelections:
     Bound: one name for each pod, and one entry for each label of a group and for each match.
     """
 
-    def __init__(self, pods: Informer) -> None:
+    def __init__(self, pods: Informer[core.Pod]) -> None:
         self.pods = pods
         self._groups: dict[tuple[str, Labels], _Group] = {}
         self._groups_by_tag: dict[_Tag, dict[_Group, None]] = {}

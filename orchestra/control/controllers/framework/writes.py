@@ -5,12 +5,15 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
 from typing import Generic, TypeVar
 
+from google.protobuf.message import Message
+
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
 from orchestra.control.controllers.plans.job_tracking import is_over, is_tracked
-from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import POD, ApiObject, Kind, ObjectT, kind_of
+from orchestra.objects.kinds.families import ObjectWithStatus
 from orchestra.objects.policies.budgets import mark_disrupted
-from orchestra.pb import meta
+from orchestra.pb import core, meta
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 
@@ -45,29 +48,29 @@ class OwnWrites(Generic[K]):
             await informer.wait_revision(revisions.get(informer.kind, 0))
         self._revisions.pop(key, None)
 
-    def expect(self, key: K, obj: UntypedObject) -> UntypedObject:
+    def expect(self, key: K, obj: ObjectT) -> ObjectT:
         """Makes seen() wait for this state of an object too, and returns the object."""
         revisions = self._revisions.setdefault(key, {})
         kind = kind_of(obj)
         revisions[kind] = max(revisions.get(kind, 0), int(obj.metadata.resourceVersion or 0))
         return obj
 
-    async def create(self, key: K, obj: UntypedObject) -> UntypedObject:
+    async def create(self, key: K, obj: ObjectT) -> ObjectT:
         """Creates an object. Raises: what ObjectStore.create() raises."""
         return self.expect(key, await self._objects.create(obj))
 
-    async def update(self, key: K, obj: UntypedObject, subresource: str = "") -> UntypedObject:
+    async def update(self, key: K, obj: ObjectT, subresource: str = "") -> ObjectT:
         """Replaces an object that was changed since it was read. Raises: what ObjectStore.update() raises."""
         return self.expect(key, await self._objects.update(obj, subresource=subresource))
 
     async def mutate(
         self,
         key: K,
-        obj: UntypedObject,
-        change: Callable[[UntypedObject], bool | None],
+        obj: ObjectT,
+        change: Callable[[ObjectT], bool | None],
         *,
         subresource: str = "",
-    ) -> UntypedObject:
+    ) -> ObjectT:
         """Applies `change` to the newest state of an object; it returns False to write nothing.
 
         Raises: what ObjectStore.mutate() raises.
@@ -85,14 +88,14 @@ class OwnWrites(Generic[K]):
             ),
         )
 
-    async def write_status(self, key: K, obj: UntypedObject, status: UntypedObject) -> None:
+    async def write_status(self, key: K, obj: ObjectWithStatus, status: Message) -> None:
         """Replaces the status of an object, unless the object is gone.
 
         The spec may have changed meanwhile: the status has its observedGeneration.
         Raises: Conflict when the status has changed.
         """
 
-        def change(live: UntypedObject) -> bool:
+        def change(live: ObjectWithStatus) -> bool:
             if live.status != obj.status:
                 name = f'{kind_of(obj).resource} "{obj.metadata.name}"'
                 raise Conflict(f"the status of {name} has changed since it was read")
@@ -105,8 +108,8 @@ class OwnWrites(Generic[K]):
             return
 
     async def delete(
-        self, key: K, obj: UntypedObject, *, grace_seconds: int | None = None, unchanged: bool = False
-    ) -> tuple[UntypedObject, bool]:
+        self, key: K, obj: ObjectT, *, grace_seconds: int | None = None, unchanged: bool = False
+    ) -> tuple[ObjectT, bool]:
         """Deletes an object. Returns its last state, and whether it is removed already.
 
         grace_seconds: None for the object's own. unchanged: only if it is as it was read.
@@ -120,7 +123,7 @@ class OwnWrites(Generic[K]):
         return self.expect(key, last), removed
 
 
-def delete_options(obj: UntypedObject, *, unchanged: bool = False) -> meta.DeleteOptions:
+def delete_options(obj: ApiObject, *, unchanged: bool = False) -> meta.DeleteOptions:
     """Options that delete `obj` and no other object of its name; with `unchanged` only as it was read."""
     preconditions = meta.Preconditions(uid=obj.metadata.uid)
     if unchanged:
@@ -136,14 +139,14 @@ async def unless_gone(write: Awaitable[T]) -> T | None:
         return None
 
 
-async def remove_finalizer(objects: ObjectStore, obj: UntypedObject, finalizer: str) -> None:
+async def remove_finalizer(objects: ObjectStore, obj: ApiObject, finalizer: str) -> None:
     """Takes a finalizer off an object, unless the object is gone."""
     its = obj.metadata
     change = partial(drop_finalizer, finalizer)
     await unless_gone(objects.mutate(kind_of(obj), its.namespace, its.name, change, uid=its.uid))
 
 
-def drop_finalizer(finalizer: str, live: UntypedObject) -> bool:
+def drop_finalizer(finalizer: str, live: ApiObject) -> bool:
     """Removes a finalizer in place, and returns whether the object had it."""
     if finalizer not in live.metadata.finalizers:
         return False
@@ -151,10 +154,10 @@ def drop_finalizer(finalizer: str, live: UntypedObject) -> bool:
     return True
 
 
-async def note_disruption(objects: ObjectStore, pod: UntypedObject, reason: str, message: str) -> None:
+async def note_disruption(objects: ObjectStore, pod: core.Pod, reason: str, message: str) -> None:
     """Sets DisruptionTarget on a pod about to be deleted, if its Job is still to judge its end."""
 
-    def change(live: UntypedObject) -> bool:
+    def change(live: core.Pod) -> bool:
         if is_over(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())

@@ -1,6 +1,6 @@
 """The garbage collector: deletes the dependents of deleted owners, or orphans them."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,7 @@ from orchestra.control.controllers.garbage_collection.plans.garbage_collector im
 )
 from orchestra.control.controllers.plans.ownership import remove_owner
 from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
-from orchestra.objects.kinds import API_SERVICE, EVENT, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, UntypedObject, kind_of
 from orchestra.pb import meta
 from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_OWNER, Informer
@@ -71,12 +71,7 @@ class GarbageCollector:
 
     def all_keys(self) -> list[ObjectKey]:
         """Every object that may lack an owner, or whose deletion waits for its dependents."""
-        return [
-            _key(obj)
-            for found in (*(cache.list() for cache in self._caches.values()), self._apis.objects())
-            for obj in found
-            if self._is_suspect(obj)
-        ]
+        return [_key(obj) for obj in self._objects_in(self._caches.values()) if self._is_suspect(obj)]
 
     def _is_suspect(self, obj: UntypedObject) -> bool:
         metadata = obj.metadata
@@ -111,10 +106,15 @@ class GarbageCollector:
 
     def _remote_kind_listed(self, kind: RemoteKind) -> None:
         """Queues the dependents of an aggregated kind, whose owners may have gone unseen."""
-        for found in (*(cache.list() for cache in self._owned_caches(kind)), self._apis.objects()):
-            for obj in found:
-                if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences):
-                    self.queue.add(_key(obj))
+        for obj in self._objects_in(self._owned_caches(kind)):
+            if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences):
+                self.queue.add(_key(obj))
+
+    def _objects_in(self, caches: Iterable[Informer]) -> Iterator[ApiObject]:
+        """The objects of these caches, and those of all aggregated APIs."""
+        for cache in caches:
+            yield from cache.list()
+        yield from self._apis.objects()
 
     def _cached(self, kind: Kind | RemoteKind, namespace: str, name: str) -> UntypedObject | None:
         if isinstance(kind, RemoteKind):

@@ -12,6 +12,7 @@ from orchestra.objects.aggregation import is_aggregated
 from orchestra.objects.kinds import EVENT, NAMESPACE, POD, Kind, UntypedObject
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.pb import core
+from orchestra.store.informer import Informer
 
 # Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
 # Only the removal of Events and of the objects of aggregated servers goes unseen.
@@ -37,7 +38,7 @@ class NamespacesReconciler:
         caches = context.informers.of_all(lambda kind: kind is not EVENT, self._object_changed)
         # An added kind may go again, so that no work waits for its cache.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
-        self.informers = (self._namespaces, apis.services, *built_in)
+        self.informers: tuple[Informer, ...] = (self._namespaces, apis.services, *built_in)
         apis.services.subscribe(self._api_changed)
 
     def all_keys(self) -> list[str]:

@@ -12,6 +12,7 @@ from orchestra.control.controllers.framework.writes import delete_options, unles
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, UntypedObject
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of, is_allocated, is_complete
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.store.informer import latest
 
 _BY_HOLDER = "holder"
 _FULL_RETRY_NS = 60 * NS_PER_SECOND
@@ -33,7 +34,7 @@ class ClusterIpsReconciler:
         self._records = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
         self._records.add_index(_BY_HOLDER, _holder)
-        self._services.subscribe(lambda old, new: self.queue.add(key_of(old if new is None else new)))
+        self._services.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._records.subscribe(self._record_changed)
         self._cidrs.subscribe(self._ranges_changed)
         self.informers = (self._services, self._records, self._cidrs)

@@ -9,6 +9,7 @@ from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of
 from orchestra.objects.network.dns_service import DNS_SERVICE, dns_service, is_served_by_nodes
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.store.informer import latest
 
 # kubeadm and k3s take the tenth address of the range, and some manifests have it written out.
 _USUAL_OFFSET = 10
@@ -20,7 +21,12 @@ class DnsServiceReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self.informers = tuple(map(context.informers.of, (SERVICE, SERVICE_CIDR, NAMESPACE, IP_ADDRESS)))
+        self.informers = (
+            context.informers.of(SERVICE),
+            context.informers.of(SERVICE_CIDR),
+            context.informers.of(NAMESPACE),
+            context.informers.of(IP_ADDRESS),
+        )
         for informer in self.informers[:3]:
             informer.subscribe(self._changed)
 
@@ -29,7 +35,7 @@ class DnsServiceReconciler:
         return [DNS_SERVICE]
 
     def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        if key_of(old if new is None else new) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
+        if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 
     async def reconcile(self, key: Key) -> Outcome:

@@ -42,7 +42,7 @@ from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, UntypedO
 from orchestra.objects.pods.network import ZONE_LABEL
 from orchestra.objects.selectors import NOTHING, selector_from_map
 from orchestra.pb import core, discovery
-from orchestra.store.informer import BY_NODE
+from orchestra.store.informer import BY_NODE, Informer, latest
 
 if TYPE_CHECKING:
     from orchestra.control.controllers.network.topology_hints import ZoneBalance
@@ -129,7 +129,13 @@ class EndpointsReconciler:
         nodes.subscribe(self._node_changed)
         self._services.subscribe(self._service_changed)
         self._slices.subscribe(self._slice_changed)
-        self.informers = (self._services, self._pods, self._slices, nodes, *sleepers.informers)
+        self.informers: tuple[Informer, ...] = (
+            self._services,
+            self._pods,
+            self._slices,
+            nodes,
+            *sleepers.informers,
+        )
 
     def all_keys(self) -> list[Key]:
         """Every Service, and deleted ones whose slices are left."""
@@ -147,7 +153,7 @@ class EndpointsReconciler:
         self.queue.add(key)
 
     def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        key = key_of(old if new is None else new)
+        key = key_of(latest(old, new))
         selects = new is not None and keeps_slices(new)
         self._selectors.set(key, selector_from_map(new.spec.selector) if selects else NOTHING)
         if self._balance is not None and not (selects and balances_zones(new)):

@@ -27,6 +27,7 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
 )
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, UntypedObject
 from orchestra.pb import core, discovery
+from orchestra.store.informer import latest
 
 # Each change rewrites all addresses of an Endpoints object, so its cooldown is this many times that of the
 # slices.
@@ -58,12 +59,12 @@ class MirroringReconciler:
         self._slices.add_index(BY_SERVICE, service_of)
         self._slices.subscribe(self._slice_changed)
         for informer in (self._services, self._endpoints):
-            informer.subscribe(lambda old, new: self.queue.add(key_of(old if new is None else new)))
+            informer.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self.informers = (self._services, self._endpoints, self._slices)
 
     def all_keys(self) -> list[Key]:
         """Returns every Service and Endpoints. The garbage collector deletes mirrors that have neither."""
-        return [key_of(obj) for obj in (*self._services.list(), *self._endpoints.list())]
+        return [*map(key_of, self._services.list()), *map(key_of, self._endpoints.list())]
 
     def _slice_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         for found in (old, new):
@@ -116,7 +117,8 @@ class MirroringReconciler:
         if found is not None and endpoints_mirroring.is_mirrored(service, found):
             wanted = endpoints_mirroring.mirrors(found)
             if endpoints_mirroring.is_too_large(found):
-                limits = f"{endpoints_mirroring.SUBSETS_MIRRORED_MAX} subsets of {endpoints_mirroring.ADDRESSES_MAX} addresses"
+                subsets = endpoints_mirroring.SUBSETS_MIRRORED_MAX
+                limits = f"{subsets} subsets of {endpoints_mirroring.ADDRESSES_MAX} addresses"
                 message = f"Only {limits} get connections: write EndpointSlices for more"
                 self._recorder.record(found, "Warning", "TooManyAddressesToMirror", message)
         await write_slices(self._writes, key, endpoints_mirroring.plan(wanted, slices))

@@ -11,6 +11,7 @@ from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR,
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, meta
+from orchestra.store.informer import latest
 
 # Returns the IP address and the port of each master that answers.
 ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]
@@ -43,7 +44,12 @@ class ApiServiceReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
-        self.informers = tuple(map(context.informers.of, (SERVICE, ENDPOINTS, SERVICE_CIDR, NAMESPACE)))
+        self.informers = (
+            context.informers.of(SERVICE),
+            context.informers.of(ENDPOINTS),
+            context.informers.of(SERVICE_CIDR),
+            context.informers.of(NAMESPACE),
+        )
         for informer in self.informers:
             informer.subscribe(self._changed)
 
@@ -52,7 +58,7 @@ class ApiServiceReconciler:
         return [API_SERVICE]
 
     def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        if key_of(old if new is None else new) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
+        if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
             self.queue.add(API_SERVICE)
 
     async def reconcile(self, key: Key) -> Outcome:

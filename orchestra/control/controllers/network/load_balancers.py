@@ -52,8 +52,11 @@ class LoadBalancersReconciler:
         # The Service of each address that is chosen, until the cache shows the write or that has failed.
         self._chosen: dict[Address, Key] = {}
         self._recorder = context.recorder("service-controller")
-        self.informers = tuple(map(context.informers.of, (SERVICE, NODE, IP_ADDRESS, SERVICE_CIDR)))
-        self._services, self._nodes, self._records, self._cidrs = self.informers
+        self._services = context.informers.of(SERVICE)
+        self._nodes = context.informers.of(NODE)
+        self._records = context.informers.of(IP_ADDRESS)
+        self._cidrs = context.informers.of(SERVICE_CIDR)
+        self.informers = (self._services, self._nodes, self._records, self._cidrs)
         self._spans: list[Span] = []
         # The addresses that were in the pool, and that Services may still have.
         self._former_spans: list[Span] = []

@@ -24,7 +24,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS, parse_idle_ns
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.store.informer import Informer, Informers
 
 
 @dataclass(slots=True)
@@ -76,7 +76,7 @@ class Sleepers:
         self._services = informers.of(SERVICE)
         self._sets = informers.of(REPLICA_SET)
         self._pods = informers.of(POD)
-        self.informers = (self._services, *map(informers.of, SLEEPING_KINDS))
+        self.informers: tuple[Informer, ...] = (self._services, *map(informers.of, SLEEPING_KINDS))
         self._services.subscribe(self._service_changed)
         for kind in SLEEPING_KINDS:
             informers.of(kind).subscribe(partial(self._workload_changed, kind))

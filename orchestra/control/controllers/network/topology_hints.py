@@ -15,7 +15,7 @@ from orchestra.store.informer import Informer
 class ZoneBalance:
     """The state behind the hints. `replan` is called with each such Service when the zones' CPUs change."""
 
-    def __init__(self, nodes: Informer, recorder: Recorder, replan: Callable[[Key], None]) -> None:
+    def __init__(self, nodes: Informer[core.Node], recorder: Recorder, replan: Callable[[Key], None]) -> None:
         self._recorder = recorder
         self._replan = replan
         # By node name: the zone and the millicores of each node that is a source of traffic.

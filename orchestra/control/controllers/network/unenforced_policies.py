@@ -25,9 +25,10 @@ class UnenforcedPoliciesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._now_ns = context.clock.monotonic_ns
         self._recorder = context.recorder("network-policy-controller")
-        self._policies, self._pods, self._nodes = self.informers = tuple(
-            map(context.informers.of, (NETWORK_POLICY, POD, NODE))
-        )
+        self._policies = context.informers.of(NETWORK_POLICY)
+        self._pods = context.informers.of(POD)
+        self._nodes = context.informers.of(NODE)
+        self.informers = (self._policies, self._pods, self._nodes)
         self._selections = PolicySelections()
         # The ready nodes that cannot enforce policies, each with the reason.
         self._unable: dict[str, str] = {}

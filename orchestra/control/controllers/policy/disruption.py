@@ -18,6 +18,7 @@ from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, UntypedOb
 from orchestra.objects.policies import budgets
 from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
+from orchestra.store.informer import Informer, latest
 from orchestra.store.objects.verbs.evicting import custom_replicas
 
 
@@ -40,20 +41,20 @@ class BudgetsReconciler:
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
         context.informers.of_all(lambda kind: not kind.is_built_in, self._owner_changed)
-        self.informers = (self._budgets, self._pods, *self._owners.values())
+        self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:
         """Every budget."""
         return [key_of(budget) for budget in self._budgets.list()]
 
     def _budget_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        key = key_of(old if new is None else new)
+        key = key_of(latest(old, new))
         self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
         self.queue.add(key)
 
     def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
-            for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(new or old)[0])):
+            for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(latest(old, new))[0])):
                 self.queue.add(key_of(budget))
 
     async def reconcile(self, key: Key) -> Outcome:

@@ -4,7 +4,7 @@ import contextlib
 import copy
 from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Conflict, NotFound, PreconditionFailed
@@ -30,7 +30,10 @@ class FlowControlReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
-        self.informers = tuple(map(context.informers.of, (PRIORITY_LEVEL_CONFIGURATION, FLOW_SCHEMA)))
+        self.informers = (
+            context.informers.of(PRIORITY_LEVEL_CONFIGURATION),
+            context.informers.of(FLOW_SCHEMA),
+        )
         for informer in self.informers:
             informer.subscribe(lambda old, new: self.queue.add(_ALL))
 
@@ -47,7 +50,7 @@ class FlowControlReconciler:
             await all_of(partial(self._keep, cache, defaults, name) for name in names)
         return Outcome(cooldown_ns=cooldown_for(len(schemas) + len(levels)))
 
-    async def _keep(self, cache: Informer, defaults: Mapping[str, UntypedObject], name: str) -> None:
+    async def _keep(self, cache: Informer[Any], defaults: Mapping[str, UntypedObject], name: str) -> None:
         stored = cache.get("", name)
         default = defaults.get(name)
         # The cache is behind. The change that it has missed queues the key again.

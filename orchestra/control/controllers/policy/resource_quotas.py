@@ -18,7 +18,7 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.objects.kinds import RESOURCE_QUOTA, Kind, UntypedObject, kind_of
 from orchestra.objects.policies import quotas
 from orchestra.objects.quantity import ZERO
-from orchestra.store.informer import Informer
+from orchestra.store.informer import Informer, latest
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class QuotasReconciler:
         return [key_of(quota) for quota in self._quotas.list()]
 
     def _quota_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        key = key_of(old if new is None else new)
+        key = key_of(latest(old, new))
         if old is None or new is None or old.spec != new.spec:
             self._counts.pop(key, None)
         self.queue.add(key)

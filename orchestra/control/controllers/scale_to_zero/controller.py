@@ -42,7 +42,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
 from orchestra.pb import core, discovery
-from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.informer import BY_CONTROLLER, Informer
 from orchestra.store.objects.options import WriteOptions
 
 # After a webhook or a policy has refused the write, an unused workload tries to sleep again this much later.
@@ -96,7 +96,7 @@ class SleepReconciler:
         self._namespaces = of(NAMESPACE)
         self._configurations = (of(MUTATING_WEBHOOK_CONFIGURATION), of(VALIDATING_WEBHOOK_CONFIGURATION))
         others = (self._pods, self._slices, self._namespaces, of(NODE))
-        self.informers = (*sleepers.informers, *self._configurations, *others)
+        self.informers: tuple[Informer, ...] = (*sleepers.informers, *self._configurations, *others)
         self.subscriptions = [
             *(cache.subscribe(self._configuration_changed) for cache in self._configurations),
             of(NODE).subscribe(self._node_changed),

@@ -130,8 +130,8 @@ def plan(observed: SleepObserved, memory: Memory, now_ns: int) -> SleepPlan:
 
 def reviews_wake(hook: UntypedObject, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
     """Whether an admission webhook may see one of the writes by which a workload of this kind wakes."""
-    updated = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
-    written = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
+    updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
+    written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
     return selector_from(hook.namespaceSelector).matches(namespace_labels) and any(
         {"*", operation} & set(each.operations)
         and {"*", its.group} & set(each.rule.apiGroups)

@@ -20,7 +20,7 @@ class AttributesClassesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
-        self._users = [context.informers.of(kind) for kind in (PERSISTENT_VOLUME_CLAIM, PERSISTENT_VOLUME)]
+        self._users = (context.informers.of(PERSISTENT_VOLUME_CLAIM), context.informers.of(PERSISTENT_VOLUME))
         self.informers = (self._classes, *self._users)
         self._classes.subscribe(self._class_changed)
         for users in self._users:

@@ -8,7 +8,14 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.claims import Surroundings, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import Step, plan_volume
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind, UntypedObject
+from orchestra.objects.kinds import (
+    NODE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    ApiObject,
+    Kind,
+    UntypedObject,
+)
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
 from orchestra.pb import core, storage
 from orchestra.store.volume_caches import VolumeCaches
@@ -37,7 +44,7 @@ class VolumesReconciler:
 
     def all_keys(self) -> list[Key]:
         """Every claim and every volume."""
-        return [key_of(each) for each in (*self._caches.claims.list(), *self._caches.volumes.list())]
+        return [*map(key_of, self._caches.claims.list()), *map(key_of, self._caches.volumes.list())]
 
     def _add(self, objects: list[UntypedObject]) -> None:
         for obj in objects:
@@ -77,10 +84,18 @@ class VolumesReconciler:
         """Takes one step, and queues the key again if the step wrote something."""
         caches = self._caches
         await self._writes.seen(key, caches.claims, caches.volumes)
-        obj = (caches.claims if key[0] else caches.volumes).get(*key)
-        if obj is None:
-            return DONE
-        step = await (self._plan_claim(obj) if key[0] else self._plan_volume(obj))
+        if key[0]:
+            claim = caches.claims.get(*key)
+            if claim is None:
+                return DONE
+            obj: ApiObject = claim
+            step = await self._plan_claim(claim)
+        else:
+            volume = caches.volumes.get(*key)
+            if volume is None:
+                return DONE
+            obj = volume
+            step = await self._plan_volume(volume)
         if step.verb == "create":
             await self._writes.create(key, step.obj)
         elif step.verb == "delete":

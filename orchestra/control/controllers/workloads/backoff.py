@@ -11,6 +11,7 @@ from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff
 from orchestra.control.controllers.workloads.plans.backoff import NONE, BackoffState
 from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -28,7 +29,7 @@ class PodBackoff:
     def __init__(
         self,
         context: ControllerContext,
-        dependents: Dependents,
+        dependents: Dependents[WorkloadObject, core.Pod],
         wanted: Callable[[UntypedObject], int],
         recorder: Recorder,
     ) -> None:

@@ -17,7 +17,11 @@ class History:
     """The revisions of the workloads of one kind."""
 
     def __init__(
-        self, context: ControllerContext, kind: Kind, queue: WorkQueue[Key], writes: OwnWrites[Key]
+        self,
+        context: ControllerContext,
+        kind: Kind[apps.StatefulSet | apps.DaemonSet],
+        queue: WorkQueue[Key],
+        writes: OwnWrites[Key],
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)

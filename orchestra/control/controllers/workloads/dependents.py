@@ -1,6 +1,7 @@
 """The objects that workloads of one kind control: the pods of ReplicaSets, the ReplicaSets of Deployments."""
 
 from collections.abc import Callable, Iterable
+from typing import Generic, TypeVar
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import Conflict
@@ -13,8 +14,11 @@ from orchestra.control.controllers.plans.ownership import (
     remove_owner,
     selector_of,
 )
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.store.informer import BY_CONTROLLER
+
+OwnerT_co = TypeVar("OwnerT_co", bound=WorkloadObject, covariant=True)
 
 # The index of objects without a controller, by namespace.
 _ORPHANS = "orphans"
@@ -22,11 +26,11 @@ _ORPHANS = "orphans"
 _ADOPTING = "adopting"
 
 
-def _orphan_namespace(obj: UntypedObject) -> Iterable[str]:
+def _orphan_namespace(obj: ApiObject) -> Iterable[str]:
     return () if controller_of(obj.metadata) else (obj.metadata.namespace,)
 
 
-class Dependents:
+class Dependents(Generic[OwnerT_co, ObjectT_co]):
     """Finds, adopts and releases dependents, and queues the workloads whose dependents change.
 
     kind: of the workloads. dependent_kind: of the objects that they control. matters(old, new): whether a
@@ -37,12 +41,12 @@ class Dependents:
     def __init__(
         self,
         context: ControllerContext,
-        kind: Kind,
-        dependent_kind: Kind,
+        kind: Kind[OwnerT_co],
+        dependent_kind: Kind[ObjectT_co],
         queue: WorkQueue[Key],
         writes: OwnWrites[Key],
-        matters: Callable[[UntypedObject | None, UntypedObject | None], bool] = lambda old, new: True,
-        adopts: Callable[[UntypedObject], bool] = lambda owner: True,
+        matters: Callable[[ObjectT_co | None, ObjectT_co | None], bool] = lambda old, new: True,
+        adopts: Callable[[OwnerT_co], bool] = lambda owner: True,
     ) -> None:
         self.owners = context.informers.of(kind)
         self.cache = context.informers.of(dependent_kind)
@@ -55,11 +59,11 @@ class Dependents:
         self.owners.subscribe(self._owner_changed)
         self.cache.subscribe(self._dependent_changed)
 
-    def of(self, owner: UntypedObject) -> list[UntypedObject]:
+    def of(self, owner: WorkloadObject) -> list[ObjectT_co]:
         """The objects that an owner controls, and the orphans that its selector matches."""
         return self.cache.by_index(BY_CONTROLLER, owner.metadata.uid) + self.orphans_for(owner)
 
-    def orphans_for(self, owner: UntypedObject) -> list[UntypedObject]:
+    def orphans_for(self, owner: WorkloadObject) -> list[ObjectT_co]:
         """The objects without a controller that an owner's selector matches."""
         orphans = self.cache.by_index(_ORPHANS, owner.metadata.namespace)
         if not orphans:
@@ -67,7 +71,7 @@ class Dependents:
         selector = selector_of(owner)
         return [obj for obj in orphans if selector.matches(obj.metadata.labels)]
 
-    def owner_of(self, dependent: UntypedObject) -> UntypedObject | None:
+    def owner_of(self, dependent: ApiObject) -> OwnerT_co | None:
         """The owner that controls an object, None if it has none of this kind."""
         key = self._owner_key(dependent)
         owner = self.owners.get(*key) if key is not None else None
@@ -76,18 +80,18 @@ class Dependents:
             return None
         return owner
 
-    def _owner_key(self, dependent: UntypedObject) -> Key | None:
+    def _owner_key(self, dependent: ApiObject) -> Key | None:
         controller = controller_of(dependent.metadata)
         if controller is None or controller.kind != self.owners.kind.kind:
             return None
         return dependent.metadata.namespace, controller.name
 
-    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         changed = new if new is not None else old
         if changed is not None:
             self._queue.add(key_of(changed))
 
-    def _dependent_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _dependent_changed(self, old: ObjectT_co | None, new: ObjectT_co | None) -> None:
         """Queues the old and the new owner; for an orphan every workload that could adopt it."""
         if not self.owners:
             return
@@ -110,7 +114,7 @@ class Dependents:
                 if selector_of(owner).matches(orphan.metadata.labels):
                     self._queue.add(key_of(owner))
 
-    async def claim(self, owner: UntypedObject, claim: Claim[UntypedObject]) -> None:
+    async def claim(self, owner: WorkloadObject, claim: Claim[ObjectT]) -> None:
         """Adopts and releases.
 
         Raises: Conflict when the owner is being deleted, or another controller was first.

@@ -20,6 +20,7 @@ from orchestra.control.controllers.plans.pods import PodActions, condition
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 from orchestra.store.events import Recorder
@@ -51,7 +52,7 @@ class PodControl:
     def __init__(
         self,
         context: ControllerContext,
-        dependents: Dependents,
+        dependents: Dependents[WorkloadObject, core.Pod],
         writes: OwnWrites[Key],
         backoff: PodBackoff | None,
         recorder: Recorder,

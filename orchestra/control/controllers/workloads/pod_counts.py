@@ -28,7 +28,7 @@ def _unserving(pod: core.Pod) -> list[str]:
 class PodCensus:
     """Adds its indexes to the cache of pods. Bound: two entries for each pod."""
 
-    def __init__(self, pods: Informer) -> None:
+    def __init__(self, pods: Informer[core.Pod]) -> None:
         self._pods = pods
         pods.add_index(_ALIKE, _likeness, of_metadata=True)
         pods.add_index(_UNSERVING, _unserving)

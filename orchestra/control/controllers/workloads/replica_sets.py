@@ -39,6 +39,7 @@ from orchestra.objects.kinds import (
     Kind,
     UntypedObject,
 )
+from orchestra.objects.kinds.families import ReplicaSetLike
 from orchestra.store.informer import BY_CONTROLLER
 
 _COMPONENTS: Mapping[Kind, str] = {
@@ -50,7 +51,7 @@ _COMPONENTS: Mapping[Kind, str] = {
 class ReplicasReconciler:
     """Keeps the wanted number of pods for every object of one kind."""
 
-    def __init__(self, context: ControllerContext, kind: Kind) -> None:
+    def __init__(self, context: ControllerContext, kind: Kind[ReplicaSetLike]) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._kind = kind
         self._clock = context.clock

@@ -85,7 +85,12 @@ class _Follower:
         found = (objects.kinds.in_group(gateways.GROUP, name) for name in (_GATEWAY, _GATEWAY_CLASS))
         # The shared informers have only the metadata of custom objects.
         self._own = {kind.kind: Informer(objects, kind) for kind in found if kind is not None}
-        self._caches = {kind.kind: informers.of(kind) for kind in (INGRESS, INGRESS_CLASS)} | self._own
+        self._ingress_classes = informers.of(INGRESS_CLASS)
+        self._caches: dict[str, Informer] = {
+            INGRESS.kind: informers.of(INGRESS),
+            INGRESS_CLASS.kind: self._ingress_classes,
+            **self._own,
+        }
         self._changed: dict[Ref, None] = {}
         self._has_changes = asyncio.Event()
 
@@ -124,7 +129,7 @@ class _Follower:
 
     def _wishes(self, ref: Ref, obj: UntypedObject) -> desired_certificates.Wishes:
         if ref.kind == INGRESS.kind:
-            served = ingress_classes.served_names(self._caches[INGRESS_CLASS.kind].list())
+            served = ingress_classes.served_names(self._ingress_classes.list())
             return desired_certificates.of_ingress(obj, ingress_classes.class_of(obj) in served)
         spec = _spec(obj)
         classes = self._caches.get(_GATEWAY_CLASS)

@@ -33,7 +33,7 @@ from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.status_writer import OWN_CLASS, StatusReconciler, own_class, service_name
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
-from orchestra.store.informer import Informer
+from orchestra.store.informer import Informer, latest
 
 log = get_logger("gateways")
 
@@ -56,9 +56,9 @@ class _Planning:
     def __init__(self, edge: Edge, caches: Mapping[str, Informer]) -> None:
         self._edge = edge
         self._caches = caches
-        self._services, self._namespaces, self._cidrs = map(
-            edge.context.informers.of, (SERVICE, NAMESPACE, SERVICE_CIDR)
-        )
+        self._services = edge.context.informers.of(SERVICE)
+        self._namespaces = edge.context.informers.of(NAMESPACE)
+        self._cidrs = edge.context.informers.of(SERVICE_CIDR)
         self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
         self._has_work = asyncio.Event()
         self._ports = TargetPorts()
@@ -71,7 +71,7 @@ class _Planning:
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
-        shared = (self._namespaces, edge.secrets.informer, *edge.services.informers)
+        shared: tuple[Informer, ...] = (self._namespaces, edge.secrets.informer, *edge.services.informers)
         for cache in (*self._caches.values(), *shared):
             await cache.synced.wait()
         edge.gateway_caches = self._caches
@@ -214,7 +214,7 @@ class _Planning:
 
 
 def _ref(kind: str, old: UntypedObject | None, new: UntypedObject | None) -> Ref:
-    return Ref(kind, *key_of(old if new is None else new))
+    return Ref(kind, *key_of(latest(old, new)))
 
 
 def _planned_part(obj: UntypedObject) -> tuple[int, dict[str, str]]:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, Invalid
@@ -34,7 +34,7 @@ _COOLDOWN_NS: Final = NS_PER_SECOND // 10
 _RETRY_NS: Final = 10 * NS_PER_SECOND
 
 
-def own_class(kind: Kind) -> UntypedObject:
+def own_class(kind: Kind[Any]) -> UntypedObject:
     """The GatewayClass that every cluster with the definitions has."""
     made = kind.new()
     made.apiVersion = f"{GROUP}/v1"

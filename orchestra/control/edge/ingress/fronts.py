@@ -15,6 +15,7 @@ from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.security.pki.certificates import self_signed
 from orchestra.security.pki.keys import new_key
+from orchestra.store.informer import latest
 
 SERVICE_KEY: Final = ("kube-system", "orchestra-ingress")
 SECRET_KEY: Final = ("kube-system", "orchestra-ingress-tls")
@@ -88,7 +89,7 @@ class FrontsReconciler:
             self._edge.table.remove(_SOURCE)
 
     def _secret_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        if self._is_needed and key_of(old if new is None else new) == SECRET_KEY:
+        if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
                 self._spare = _new_secret()
                 self._checked_spare = check(self._spare)
@@ -97,7 +98,7 @@ class FrontsReconciler:
 
     def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         """A user's Service of the same name may be gone."""
-        if new is None and key_of(old) == SERVICE_KEY:
+        if new is None and old is not None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)
 
     async def reconcile(self, key: Key) -> Outcome:

@@ -26,6 +26,7 @@ from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, UntypedObject
 from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.pb import networking
+from orchestra.store.informer import latest
 
 # An Ingress with more paths is translated in a thread, and so is one with patterns.
 _SMALL: Final = 100
@@ -51,11 +52,10 @@ class RoutingReconciler:
 
     def __init__(self, edge: Edge, fronts: FrontsReconciler, status: StatusReconciler) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
-        self.informers = (
-            *map(edge.context.informers.of, (INGRESS, INGRESS_CLASS, SERVICE)),
-            edge.secrets.informer,
-        )
-        self._ingresses, self._classes, self._services, _ = self.informers
+        self._ingresses = edge.context.informers.of(INGRESS)
+        self._classes = edge.context.informers.of(INGRESS_CLASS)
+        self._services = edge.context.informers.of(SERVICE)
+        self.informers = (self._ingresses, self._classes, self._services, edge.secrets.informer)
         self._edge = edge
         self._fronts = fronts
         self._status = status
@@ -96,7 +96,7 @@ class RoutingReconciler:
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
         ):
-            self.queue.add(key_of(old if new is None else new))
+            self.queue.add(key_of(latest(old, new)))
 
     def _class_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
         served = served_names(self._classes.list())
@@ -107,7 +107,7 @@ class RoutingReconciler:
 
     def _needed_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
         if kind == "secret" or old is None or new is None or old.spec != new.spec:
-            self._again(self._dependents.get((kind, *key_of(old if new is None else new)), ()))
+            self._again(self._dependents.get((kind, *key_of(latest(old, new))), ()))
 
     def _again(self, keys: Iterable[Key]) -> None:
         for key in keys:

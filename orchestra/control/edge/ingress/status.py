@@ -26,6 +26,7 @@ from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, L
 from orchestra.objects.kinds import INGRESS, SERVICE, UntypedObject
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.store.informer import latest
 
 # New addresses have to last this long for each Ingress, so that a flapping node costs few writes.
 SETTLE_SECONDS_EACH: Final = 0.01
@@ -96,8 +97,9 @@ class StatusReconciler:
 
     def __init__(self, edge: Edge) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
-        self.informers = tuple(map(edge.context.informers.of, (INGRESS, SERVICE)))
-        self._ingresses, self._services = self.informers
+        self._ingresses = edge.context.informers.of(INGRESS)
+        self._services = edge.context.informers.of(SERVICE)
+        self.informers = (self._ingresses, self._services)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")
         self._served: dict[Key, _Served] = {}
@@ -160,7 +162,7 @@ class StatusReconciler:
             self.queue.add(key_of(new))
 
     def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        if key_of(old if new is None else new) == SERVICE_KEY:
+        if key_of(latest(old, new)) == SERVICE_KEY:
             self._look()
 
     def _serving_changed(self, fronts: Collection[str] | None) -> None:

@@ -95,7 +95,8 @@ class EntryChecks:
     async def each(self, namespace: str = "") -> AsyncIterator[Entry]:
         """Yields the entries of a namespace, or with "" those of the cluster."""
         custom = (self._caches[kind] for kind in (GATEWAY, *ROUTE_KINDS) if kind in self._caches)
-        for cache in (self._informers.of(kinds.INGRESS), *custom):
+        caches: tuple[Informer, ...] = (self._informers.of(kinds.INGRESS), *custom)
+        for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
                 await yield_if_due(for_response=True)

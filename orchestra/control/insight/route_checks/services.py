@@ -7,7 +7,7 @@ the EndpointSlices, as the proxy and the nodes do, and looks at pods only to fin
 from collections.abc import Iterator, Sequence
 from dataclasses import field, replace
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar, cast
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
@@ -25,6 +25,7 @@ from orchestra.control.insight.sources import Sources
 from orchestra.control.scheduling.advice.formatting import counted
 from orchestra.objects import kinds
 from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -57,7 +58,11 @@ SAMPLE_MAX: Final = 8
 # At most so many of a Service's pods are judged, and so many of its ports are checked.
 _PODS_MAX: Final = 500
 _PORTS_MAX: Final = 1000
-_WORKLOADS: Final = kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET
+_WORKLOADS: Final[tuple[kinds.Kind[WorkloadObject], ...]] = (
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+)
 
 
 class _Endpoint(NamedTuple):
@@ -307,7 +312,11 @@ class ServiceChecks:
         workloads = []
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
-            found = self._informers.find(each.workload, namespace, each.name) if each.workload else None
+            found = (
+                self._informers.find(cast("kinds.Kind[WorkloadObject]", each.workload), namespace, each.name)
+                if each.workload
+                else None
+            )
             if found is not None and selector.matches(found.spec.template.metadata.labels):
                 workloads.append(found)
         return workloads

@@ -109,7 +109,8 @@ class Chain:
 
     async def _workload(self, obj: UntypedObject, depth: int) -> None:
         kind = kind_of(obj)
-        part = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}.get(kind)
+        part_kinds: dict[Kind, Kind] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
+        part = part_kinds.get(kind)
         parts = await self._made_by(obj, part) if part else [obj]
         pods = {each.metadata.uid: await self._judged(await self._made_by(each, kinds.POD)) for each in parts}
         counts: Counter[int] = Counter(verdict.state for judged in pods.values() for _, verdict in judged)

@@ -12,15 +12,22 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
     STATEFUL_SET,
+    Kind,
     UntypedObject,
     kind_of,
 )
+from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
 from orchestra.pb import core
 
-SLEEPING_KINDS: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
+SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
+    DEPLOYMENT,
+    STATEFUL_SET,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+)
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
 _DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
 _WHERE: Final = "put it into metadata.annotations of"

@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from ipaddress import ip_address
 from itertools import islice
 from time import perf_counter
-from typing import ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from orchestra.base.errors import Forbidden, forbidden, not_found
 from orchestra.objects.codec import to_manifest
@@ -30,6 +30,7 @@ from orchestra.objects.kinds import (
     Kind,
     UntypedObject,
 )
+from orchestra.objects.kinds.families import RoleBindingLike
 from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.ranges import joined, service_networks
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
@@ -49,13 +50,16 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, O
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.encoding import public
 
+if TYPE_CHECKING:
+    from orchestra.pb import certificates, core
+
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
 _SHOWN_MAX: Final = 10
 _TURN_SECONDS: Final = 0.002
 
 
-def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin, ...]:
+def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin[Any], ...]:
     """The plugins that the API's ObjectStore has beside the built-in ones, in their order."""
     return (
         AuditedObject(gate, store),
@@ -88,7 +92,7 @@ def _audits_objects(gate: Gate, store: SealedStore, kind: Kind) -> bool:
     return gate.audit.level == REQUEST and not store.encrypts(kind)
 
 
-class _CallerPlugin(Plugin):
+class _CallerPlugin(Plugin[Any]):
     operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
     needs_caller = True
 
@@ -163,7 +167,7 @@ class CallerObjects(_CallerPlugin):
 
     subresources = ("", "scale")
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[Any]) -> None:
         kind = request.kind
         new = request.obj
         old = request.old
@@ -192,7 +196,7 @@ class NoEscalation(_CallerPlugin):
 
     kinds = (ROLE, CLUSTER_ROLE, ROLE_BINDING, CLUSTER_ROLE_BINDING)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[Any]) -> None:
         user = CALLER.get().user
         if user.is_superuser or _changes_only_ownership(request.obj, request.old):
             return
@@ -216,9 +220,9 @@ class NoEscalation(_CallerPlugin):
             raise _forbidden(kind, new, "must have cluster-admin privileges to use the aggregationRule")
         await self._check_held(user, kind, new, new.rules)
 
-    async def _check_binding(self, user: User, request: Request) -> None:
+    async def _check_binding(self, user: User, request: Request[RoleBindingLike]) -> None:
         new = request.obj
-        roles = BY_NAME[new.roleRef.kind]
+        roles: Kind[Any] = BY_NAME[new.roleRef.kind]
         name = new.roleRef.name
         # A denial also brings the caches up to date, for the role below.
         if await self._gate.allows(
@@ -278,7 +282,7 @@ class TrustBundleAttest(_CallerPlugin):
 
     kinds = (CLUSTER_TRUST_BUNDLE,)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[certificates.ClusterTrustBundle]") -> None:
         if request.obj.spec.signerName and not CALLER.get().user.is_superuser:
             await require_for_signer("attest", request.obj.spec.signerName)
 
@@ -289,7 +293,7 @@ class SigningRequests(_CallerPlugin):
     kinds = (CERTIFICATE_SIGNING_REQUEST,)
     subresources = None
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[certificates.CertificateSigningRequest]") -> None:
         if why := await review_request(request.obj, request.old, request.subresource):
             raise request.forbidden(why)
 
@@ -303,7 +307,7 @@ class PodSecurityWarnings(_CallerPlugin):
         has_pods = kind is POD or strategy_of(kind).pod_template(kind.new()) is not None
         return has_pods and super().wants(kind, operation, subresource)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[Any]) -> None:
         kind = request.kind
         new = request.obj
         old = request.old
@@ -326,7 +330,7 @@ class ForeignAddressWarning(_CallerPlugin):
 
     kinds = (SERVICE,)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[core.Service]") -> None:
         new = request.obj
         old = request.old
         for address in (each for each in addresses_of(new) if each not in addresses_of(old)):

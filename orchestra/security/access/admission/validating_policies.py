@@ -8,6 +8,7 @@ from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY_BINDING,
     UntypedObject,
 )
+from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -44,7 +45,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decisi
         return Decision(False, error=error.message)
 
 
-class ReadableParameters(Plugin):
+class ReadableParameters(Plugin[ObjectWithSpec]):
     """Lets a caller name only parameters that it may read: a policy's messages could show them."""
 
     kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
@@ -54,7 +55,7 @@ class ReadableParameters(Plugin):
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[ObjectWithSpec]) -> None:
         caller = CALLER.get()
         spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY

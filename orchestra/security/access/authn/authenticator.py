@@ -26,6 +26,7 @@ from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, 
 from orchestra.security.auth.tokens import token_hash, token_id
 from orchestra.security.pki.certificates import subject_of
 from orchestra.security.pki.service_account_tokens import API_AUDIENCES, Claims, verify
+from orchestra.store.informer import Informer
 
 _TOKENS_CACHED: Final = 2048
 _EXTRA: Final = "authentication.kubernetes.io/"
@@ -183,7 +184,9 @@ class Authenticator:
                 f"the token is from a retired authority: get a new one with "
                 f"`orchestra create token {claims.account}`"
             )
-        bound = [(policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)]
+        bound: list[tuple[Informer, str, str]] = [
+            (policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)
+        ]
         if claims.pod:
             bound.append((policy.cache(POD), claims.pod, claims.pod_uid))
         if claims.secret:

@@ -1,7 +1,7 @@
 """Authorization: answers from cached roles, bindings and pods whether a user may do something."""
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import (
@@ -10,6 +10,7 @@ from orchestra.objects.kinds import (
     ROLE,
     ROLE_BINDING,
     Kind,
+    ObjectT,
     UntypedObject,
 )
 from orchestra.pb import rbac
@@ -35,12 +36,12 @@ class Policy:
         self._objects = objects
         self.kinds = objects.kinds
         self.informers = Informers(objects)
-        self._caches: dict[Kind, Informer] = {}
+        self._caches: dict[Kind, Informer[Any]] = {}
         self.run = self.informers.run
         # Called when a right may be gone.
         self.on_loss: Callable[[], None] = lambda: None
 
-    def cache(self, kind: Kind) -> Informer:
+    def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
         """The objects of a kind."""
         cache = self._caches.get(kind)
         if cache is None:

@@ -6,7 +6,7 @@ the node authorizer. The agent's session has its own checks in `control/agents`,
 """
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.objects import kinds
 from orchestra.objects.certificate_requests import applicant_of
@@ -24,6 +24,9 @@ from orchestra.security.auth.node_authorizer import NODE_LEASE_NAMESPACE
 from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
+if TYPE_CHECKING:
+    from orchestra.pb import storage
+
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
 # The fields of a claim's status that a node writes when it has resized the volume.
 _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
@@ -31,7 +34,7 @@ _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "alloca
 _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
-def is_bound(cache: Callable[[Kind], Informer], node: str, asked: Attributes) -> bool:
+def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, asked: Attributes) -> bool:
     """Whether the named object is bound to a node, or one of the node's pods uses it."""
     kind = kinds.BY_PLURAL[asked.resource]
     namespace = asked.namespace
@@ -65,7 +68,7 @@ def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
     return (kind.singular, name) in config_references(pod)
 
 
-def refusal(node: str, request: Request) -> str:
+def refusal(node: str, request: Request[Any]) -> str:
     """Returns why a node may not make a write, or "" if it may. `request.obj` is as the node has sent it."""
     kind = request.kind
     if kind is kinds.NODE:
@@ -102,7 +105,7 @@ def _changed_keys(new: Mapping[str, str], old: Mapping[str, str]) -> list[str]:
     return sorted(key for key in {*new, *old} if new.get(key) != old.get(key))
 
 
-def _node_refusal(node: str, request: Request) -> str:
+def _node_refusal(node: str, request: Request[core.Node]) -> str:
     if _name_of(request) != node:
         return f'node "{node}" is not allowed to modify node "{_name_of(request)}"'
     if request.operation is DELETE or not _stores_metadata(request):
@@ -132,9 +135,8 @@ def _node_refusal(node: str, request: Request) -> str:
     return ""
 
 
-def _pod_refusal(node: str, request: Request) -> str:
+def _pod_refusal(node: str, request: Request[core.Pod]) -> str:
     new = request.obj
-    old = request.old
     subresource = request.subresource
     if subresource not in ("", "status", "eviction"):
         return f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
@@ -142,6 +144,7 @@ def _pod_refusal(node: str, request: Request) -> str:
         return _mirror_refusal(node, new)
     if request.operation is UPDATE and not subresource:
         return f'unexpected operation "UPDATE", node "{node}" can only create and delete mirror pods'
+    old = request.existing
     if old.spec.nodeName != node:
         action = {"": "delete", "status": "update pod status for", "eviction": "evict"}[subresource]
         return f'node "{node}" can only {action} pods with spec.nodeName set to itself'
@@ -189,11 +192,11 @@ def _referenced_resource(pod: core.Pod) -> str:
     return next((resource for resource, found in is_referenced.items() if found), "")
 
 
-def _claim_refusal(node: str, request: Request) -> str:
+def _claim_refusal(node: str, request: "Request[storage.PersistentVolumeClaim]") -> str:
     if request.subresource != "status":
         return "may only update PVC status"
     new = copy_of(request.obj)
-    old = copy_of(request.old)
+    old = copy_of(request.existing)
     for claim in (new, old):
         claim.metadata.ClearField("resourceVersion")
         claim.metadata.ClearField("managedFields")

@@ -5,6 +5,7 @@ Source: Kubernetes, "Admission Control".
 """
 
 from collections.abc import Callable
+from typing import Any
 
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.lookups import Facts
@@ -36,7 +37,7 @@ from orchestra.store.objects.allocators.node_ports import NodePorts
 
 def built_in(
     facts: Facts, ports: NodePorts, addresses: ClusterIps, suffix: Callable[[], str]
-) -> tuple[Plugin, ...]:
+) -> tuple[Plugin[Any], ...]:
     """The plugins of every store. A master's own ones follow them, and quotas come last of all."""
     return (
         NamespaceLifecycle(facts),
@@ -57,6 +58,6 @@ def built_in(
     )
 
 
-def for_the_api() -> tuple[Plugin, ...]:
+def for_the_api() -> tuple[Plugin[Any], ...]:
     """The plugins that begin a controller's work, for a store whose cluster has the controllers."""
     return NewNodeTaint(), StorageProtection()

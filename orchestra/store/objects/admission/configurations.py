@@ -32,7 +32,7 @@ T = TypeVar("T")
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # No webhook and no policy sees a write of these kinds, so that each can always be removed.
-CONFIGURING: Final = (
+CONFIGURING: Final[tuple[Kind, ...]] = (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
     VALIDATING_ADMISSION_POLICY,

@@ -3,14 +3,16 @@
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import field
 from enum import StrEnum
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final, Generic, TypeVar
+
+from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.records import dataclass
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, ObjectT_co
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
@@ -19,7 +21,7 @@ from orchestra.store.objects.reservations import NO_CLAIMS, Claims
 T = TypeVar("T")
 
 
-def weight_of(*objects: UntypedObject) -> int:
+def weight_of(*objects: Message | None) -> int:
     """Estimates the work on these objects together, to be compared with LONG_BYTES. None weighs nothing."""
     return sum(weight(each.SerializeToString()) for each in objects if each is not None)
 
@@ -59,16 +61,16 @@ DELETE: Final = Operation.DELETE
 
 
 @dataclass(slots=True)
-class Request:
+class Request(Generic[ObjectT_co]):
     """One attempt to write one object. After a conflict the next attempt has a new request."""
 
     operation: ClassVar[Operation]
 
-    kind: Kind
+    kind: Kind[ObjectT_co]
     # The object as it is to be stored: a private copy, which `Plugin.mutate` may change or replace.
-    obj: UntypedObject
+    obj: ObjectT_co
     # The stored object, which is shared. A create has None.
-    old: UntypedObject = None
+    old: ObjectT_co | None = None
     # "" for the object itself. Beside those of the kind: "scale", "binding", "eviction" and "allocation".
     subresource: str = ""
     dry_run: bool = False
@@ -94,15 +96,19 @@ class Request:
     @property
     def namespace(self) -> str:
         """The object's namespace, "" if its kind has none."""
-        found: str = (self.old or self.obj).metadata.namespace
-        return found
+        return (self.old or self.obj).metadata.namespace
 
     @property
     def name(self) -> str:
         """The object's name, or its generateName until a name is generated."""
         metadata = (self.old or self.obj).metadata
-        found: str = metadata.name or metadata.generateName
-        return found
+        return metadata.name or metadata.generateName
+
+    @property
+    def existing(self) -> ObjectT_co:
+        """`old`, for code that handles only updates and deletes."""
+        assert self.old is not None
+        return self.old
 
     @property
     def assumed(self) -> list[Compare]:
@@ -135,11 +141,13 @@ class Request:
         self.how.warn(why)
 
 
-class Plugin:
+class Plugin(Generic[ObjectT]):
     """One rule of admission. It declares the writes that it wants, and costs all others nothing.
 
     Both steps may be repeated for one call, and have no effect but on the request. They raise an ApiError to
     refuse the write.
+
+    The type argument is the message class of `kinds`. The chain passes a plugin only requests for those.
     """
 
     # None stands for all.
@@ -157,15 +165,15 @@ class Plugin:
             and (self.subresources is None or subresource in self.subresources)
         )
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: Request[ObjectT]) -> None:
         """Completes the object before it is validated. A new one has no uid yet, and perhaps no name."""
 
-    async def mutate_again(self, request: Request) -> None:
+    async def mutate_again(self, request: Request[ObjectT]) -> None:
         """Completes the object once more, after a webhook has changed it."""
         await self.mutate(request)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[ObjectT]) -> None:
         """Checks the valid object as it will be stored, and adds what it claims."""
 
-    def stored(self, request: Request, obj: UntypedObject) -> None:
+    def stored(self, request: Request[ObjectT], obj: ObjectT) -> None:
         """Hears that the write has been stored as `obj`. It must neither wait nor raise."""

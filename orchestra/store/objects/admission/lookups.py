@@ -5,9 +5,9 @@ forgets the answer and tries again. So no master acts on an outdated namespace, 
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Range, Result, Target
 from orchestra.store.objects.admission.contract import Plugin
@@ -33,7 +33,7 @@ class Reliant(Protocol):
 
 
 class _Fact(NamedTuple):
-    objects: Sequence[UntypedObject]
+    objects: Sequence[Any]
     holds: Sequence[Compare]
     size: int
 
@@ -47,7 +47,9 @@ class Facts:
         self._known: dict[bytes, _Fact] = {}
         self._bytes = 0
 
-    async def one(self, request: Reliant, kind: Kind, name: str, namespace: str = "") -> UntypedObject:
+    async def one(
+        self, request: Reliant, kind: Kind[ObjectT], name: str, namespace: str = ""
+    ) -> ObjectT | None:
         """An object that the write depends on, None if it does not exist."""
         key = kind.key(namespace, name).encode()
         fact = self._known.get(key)
@@ -59,19 +61,24 @@ class Facts:
         # If two plugins got different answers, the earlier one fails the write.
         request.premises.setdefault(key, fact.holds)
         if fact.objects:
-            return fact.objects[0]
+            found: ObjectT = fact.objects[0]
+            return found
         if request.dry_run:
             return request.how.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
-    async def current(self, kind: Kind, name: str) -> UntypedObject:
+    async def current(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
         """Reads an object for a warning, which a second attempt could not take back. It may be None."""
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None
 
     async def all(
-        self, request: Reliant, kind: Kind, namespace: str = "", only: Callable[[UntypedObject], bool] = bool
-    ) -> Sequence[UntypedObject]:
+        self,
+        request: Reliant,
+        kind: Kind[ObjectT],
+        namespace: str = "",
+        only: Callable[[ObjectT], bool] = bool,
+    ) -> Sequence[ObjectT]:
         """The objects of a kind that the write depends on. `only` picks them, and is the same for a kind."""
         prefix = kind.key(namespace, "").encode()
         fact = self._known.get(prefix)
@@ -108,7 +115,7 @@ class Facts:
             self._bytes -= fact.size
 
 
-class InformedPlugin(Plugin):
+class InformedPlugin(Plugin[ObjectT]):
     """A plugin that looks up other objects."""
 
     def __init__(self, facts: Facts) -> None:

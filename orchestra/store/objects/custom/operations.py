@@ -10,8 +10,8 @@ from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import Version, rules
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership import recording
+from orchestra.pb.custom import CustomObject
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.custom.conversion import Converter
@@ -21,17 +21,17 @@ from orchestra.store.objects.writes.operations import Create, Update, Write
 T = TypeVar("T")
 
 
-class _Custom(Write):
+class _Custom(Write[CustomObject]):
     """What both have in common."""
 
     form: Version
     converter: Converter
     # The object as the store has it, in whatever version. A create has None.
-    stored: UntypedObject = None
+    stored: CustomObject | None = None
     # The content when it was last pruned and defaulted.
     _settled: bytes | None = None
 
-    def bound(self, form: Version, converter: Converter, stored: UntypedObject = None) -> Any:
+    def bound(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Any:
         """Completes a new request, and returns it."""
         self.form = form
         self.converter = converter
@@ -90,7 +90,7 @@ class _Custom(Write):
             return await committer.commit(self, kv)
         read = await self._convert()
         if self.stored is not None and _is_same(self.obj, self.stored):
-            return Written(self.old)
+            return Written(self.existing)
         # The answer is converted first, so that no webhook can fail a write that has taken effect.
         [answer] = await self.converter.converted([read], self.form)
         written = await committer.commit(self, kv)
@@ -99,20 +99,20 @@ class _Custom(Write):
         copy_field("resourceVersion", answer.metadata, written.obj.metadata)
         return Written(answer)
 
-    async def _convert(self) -> UntypedObject:
+    async def _convert(self) -> CustomObject:
         """Makes `obj` what is to be stored. Returns it with the defaults that each read will give it."""
         storage = self.form.definition.storage
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
         is_long = weight(obj.content) > LONG_BYTES or storage.is_slow_to_load
-        read = await run(is_long and not obj.schemaHash, lambda: storage.read(obj))
+        read: CustomObject = await run(is_long and not obj.schemaHash, lambda: storage.read(obj))
         # Defaults that the write has not set, such as those of a new object's status, are not stored.
         self.obj = read if read.content == obj.content else obj
         return read
 
 
-def _is_same(new: UntypedObject, stored: UntypedObject) -> bool:
+def _is_same(new: CustomObject, stored: CustomObject) -> bool:
     """Whether two objects differ at most in their `schemaHash`."""
     return bool(
         new.content == stored.content
@@ -121,7 +121,7 @@ def _is_same(new: UntypedObject, stored: UntypedObject) -> bool:
     )
 
 
-class CustomCreate(_Custom, Create):
+class CustomCreate(_Custom, Create[CustomObject]):
     """Stores a new custom object."""
 
     def set_defaults(self) -> None:
@@ -140,8 +140,11 @@ class CustomCreate(_Custom, Create):
         return validate_create(self.obj) + self._content_violations()
 
 
-class CustomUpdate(_Custom, Update):
+class CustomUpdate(_Custom, Update[CustomObject]):
     """Replaces a custom object, its status or its scale."""
+
+    old: CustomObject
+    stored: CustomObject
 
     # Whether `old` is the stored object itself, because a controller is about to change its metadata.
     is_unconverted = False

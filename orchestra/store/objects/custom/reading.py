@@ -77,7 +77,7 @@ def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
     return batches(kvs, lambda kv: len(kv.value))
 
 
-class ServedWatch(ObjectWatch):
+class ServedWatch(ObjectWatch[Any]):
     """A watch whose events are in one version. Iterating also raises InternalError if a conversion fails.
 
     A converted event is kept with the store's, so that later watchers of that version share it.

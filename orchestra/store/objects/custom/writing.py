@@ -53,7 +53,7 @@ class CustomWriter:
             return how
         return replace(how, view=definition.versions.get(stored.apiVersion, definition.storage))
 
-    async def create(self, plain: Create) -> Create:
+    async def create(self, plain: Create[Any]) -> Create[Any]:
         """The request that creates a custom object in the version `plain.how.view`."""
         how = self.in_version(plain.kind, plain.how)
         form = cast("Version", how.view)
@@ -71,7 +71,7 @@ class CustomWriter:
 
     async def update(
         self,
-        kind: Kind,
+        kind: Kind[Any],
         stored: UntypedObject,
         make: Callable[[Scope, WriteOptions, UntypedObject], tuple[UntypedObject | None, bytes | None]],
         subresource: str,

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import field
 from functools import cached_property
 from itertools import compress
-from typing import Any, Final, cast
+from typing import Any, Final, Generic, cast
 
 from google.protobuf.message import DecodeError
 
@@ -12,7 +12,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
@@ -29,10 +29,10 @@ _VERDICTS_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
-class Filter:
+class Filter(Generic[ObjectT_co]):
     """A kind, a namespace ("": all) and selectors."""
 
-    kind: Kind
+    kind: Kind[ObjectT_co]
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
@@ -91,7 +91,7 @@ class Filter:
         if self.fields is not None:
             self.fields.check(self.kind.message)
 
-    def matches(self, obj: UntypedObject) -> bool:
+    def matches(self, obj: ApiObject) -> bool:
         """Whether both selectors hold for the object."""
         if self.labels is not None and not self.labels.matches(obj.metadata.labels):
             return False

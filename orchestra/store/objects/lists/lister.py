@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Any
+from typing import Any, Generic
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import POD, Kind, UntypedObject
+from orchestra.objects.kinds import POD, Kind, ObjectT, ObjectT_co
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.encoding import Decoder, encoded, with_revision
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -33,14 +33,14 @@ _REVISION_KEY = b"/orchestra/revision"
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class Page(Generic[ObjectT_co]):
     """One page of a list. Items are shared: copy one before changing it.
 
     continue_: the token for the next page, "" on the last one.
     remaining: how many items follow; None if selectors make that unknown, and on the last page.
     """
 
-    items: list[UntypedObject]
+    items: list[ObjectT_co]
     revision: int
     continue_: str = ""
     remaining: int | None = None
@@ -138,7 +138,7 @@ class Lister:
         except Expired as error:
             raise Expired("The resourceVersion for the provided list is too old.") from error
 
-    async def current(self, wanted: Filter) -> tuple[list[UntypedObject], Compare]:
+    async def current(self, wanted: Filter[ObjectT]) -> tuple[list[ObjectT], Compare]:
         """All objects, and a comparison that holds until one is created or changed."""
         page = await self.page(wanted)
         return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
@@ -245,10 +245,10 @@ class Lister:
         remaining = result.count - len(result.kvs) if wanted.everything else None
         return RawPage(taken, at.revision, replace(at, start=last + b"\0").token(), remaining)
 
-    async def decoded(self, kind: Kind, kvs: Sequence[KeyValue]) -> list[UntypedObject]:
+    async def decoded(self, kind: Kind[ObjectT], kvs: Sequence[KeyValue]) -> list[ObjectT]:
         """Decodes the objects of a page, in chunks between which other tasks run."""
         decode = self._decoder.decode
-        objects: list[UntypedObject] = []
+        objects: list[ObjectT] = []
         for first in range(0, len(kvs), _STEP_OBJECTS):
             if first:
                 await yield_if_due(for_response=True)

@@ -8,7 +8,7 @@ from typing import Any, Literal
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.generic import lifecycle
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import Kind, ObjectT, UntypedObject, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
@@ -37,8 +37,8 @@ class ApplyingWriter(Writer):
     """The Writer with two more verbs."""
 
     async def apply(
-        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
-    ) -> tuple[UntypedObject, Outcome]:
+        self, obj: ObjectT, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[ObjectT, Outcome]:
         """Creates the object, or merges the changes since the last apply into the stored one.
 
         Raises: BadRequest, Invalid, Conflict, and what create() raises.
@@ -52,7 +52,7 @@ class ApplyingWriter(Writer):
         old = None
         manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
 
-        def make(found: UntypedObject, how: WriteOptions) -> UntypedObject | None:
+        def make(found: ObjectT, how: WriteOptions) -> "ObjectT | None":
             nonlocal old
             old = found
             new = patching.merged(kind, found, manifest, how.view)

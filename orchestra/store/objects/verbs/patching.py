@@ -80,12 +80,12 @@ def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
 
 def patched(
     kind: Kind,
-    old: UntypedObject,
+    old: Any,
     patch_type: str,
     patch: Any,
     how: WriteOptions = DEFAULT_OPTIONS,
     repeated: Sequence[str] = (),
-) -> UntypedObject:
+) -> Any:
     """`old` with the patch applied to it, or to its form in `how.view`. `repeated` comes from read_patch().
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
@@ -116,8 +116,8 @@ def _untouched(old: UntypedObject, patch_type: str, patch: Any) -> list[str]:
 
 
 def patched_scale(
-    kind: Kind, old: UntypedObject, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
-) -> UntypedObject:
+    kind: Kind, old: Any, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
+) -> Any:
     """`old` with the replicas of its patched scale.
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.

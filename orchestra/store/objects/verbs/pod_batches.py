@@ -37,10 +37,10 @@ class _Prototype:
 
 
 @dataclass(slots=True)
-class _Original(Create):
+class _Original(Create[core.Pod]):
     """A create that is passed to `admitted` when only its commit is left."""
 
-    admitted: Callable[[Create], None] = lambda request: None
+    admitted: Callable[[Create[core.Pod]], None] = lambda request: None
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
         self.admitted(self)
@@ -72,7 +72,7 @@ class PodSeries:
         """Creates one more pod, as ObjectStore.create() would. Calls may overlap. Raises: ApiError."""
         is_first_try = True
 
-        async def request() -> Create:
+        async def request() -> "Create[core.Pod]":
             nonlocal is_first_try
             prototype, is_first_try = self._prototype if is_first_try else None, False
             uid = self._new_uid()
@@ -82,10 +82,9 @@ class PodSeries:
             self._prototype = None
             return _Original(POD, copy_of(self._template), uid=uid, name_suffix=suffix, admitted=self._keep)
 
-        created: core.Pod = await self._retrier.create(request)
-        return created
+        return await self._retrier.create(request)
 
-    def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> Create:
+    def _copy(self, prototype: _Prototype, uid: str, suffix: str) -> Create[core.Pod]:
         # Each text keeps its length, so the encoding stays valid.
         data = prototype.data.replace(prototype.name, prototype.name[: -len(suffix)] + suffix.encode())
         data = data.replace(prototype.uid, uid.encode())
@@ -93,7 +92,7 @@ class PodSeries:
             data = data.replace(prototype.volume, (token_volume.PREFIX + self._suffix()).encode())
         return Create(POD, core.Pod.FromString(data), premises=prototype.premises, is_admitted=True)
 
-    def _keep(self, request: Create) -> None:
+    def _keep(self, request: Create[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless a copy of it could differ from a pod of its own."""
         if request.is_reviewed or request.claims is not NO_CLAIMS or self._template.metadata.name:
             return

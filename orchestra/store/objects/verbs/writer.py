@@ -5,7 +5,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
@@ -13,7 +13,16 @@ from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
-from orchestra.objects.kinds import EVENT, SERVICE, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import (
+    EVENT,
+    SERVICE,
+    ApiObject,
+    Kind,
+    ObjectT,
+    UntypedObject,
+    api_version_of,
+    kind_of,
+)
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
@@ -52,7 +61,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 # Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
-Make = Callable[[UntypedObject, WriteOptions], UntypedObject | None]
+Make = Callable[[ObjectT, WriteOptions], ObjectT | None]
 
 
 class Writer:
@@ -72,7 +81,7 @@ class Writer:
         decoder: Decoder,
         clock: Clock,
         rng: random.Random,
-        plugins: Sequence[Plugin],
+        plugins: Sequence[Plugin[Any]],
         kinds: Registry,
         reviewing: Callable[[Facts], Reviewing],
         defined: DefinedKinds,
@@ -108,11 +117,11 @@ class Writer:
 
         return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
 
-    def _in_version(self, kind: Kind, how: WriteOptions, obj: UntypedObject = None) -> WriteOptions:
+    def _in_version(self, kind: Kind, how: WriteOptions, obj: ApiObject | None = None) -> WriteOptions:
         """For a custom kind, the options with a view. Raises: NotFound if it is not defined."""
         if kind.is_built_in:
             return how
-        return self._custom.writer.in_version(kind, how, "" if obj is None else obj.apiVersion)
+        return self._custom.writer.in_version(kind, how, "" if obj is None else api_version_of(obj))
 
     async def _pure(self, kind: Kind, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
         """Runs a step that converts nothing, on data of the weight `size` in the version `how.view`."""
@@ -127,8 +136,8 @@ class Writer:
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
-        self, obj: UntypedObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
-    ) -> UntypedObject:
+        self, obj: ObjectT, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> ObjectT:
         """Creates an object, with defaults.
 
         Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
@@ -136,7 +145,7 @@ class Writer:
         kind = kind_of(obj)
         how = self._in_version(kind, how, obj)
 
-        async def request() -> Create:
+        async def request() -> "Create[ObjectT]":
             uid = self.new_uid()
             suffix = self._suffix()
             if has_many_values(kind):
@@ -149,12 +158,12 @@ class Writer:
 
     async def update(
         self,
-        obj: UntypedObject,
+        obj: ObjectT,
         *,
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> UntypedObject:
+    ) -> ObjectT:
         """Replaces an object, or a subresource of it such as "status".
 
         If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
@@ -163,7 +172,7 @@ class Writer:
         namespace, name = namespaced_name(kind, obj)
         how = self._in_version(kind, how, obj)
 
-        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
+        def make(old: ObjectT, how: WriteOptions) -> ObjectT:
             wanted = copy_of(obj)
             if how.strict:
                 if wanted.metadata.resourceVersion == "0":
@@ -176,12 +185,12 @@ class Writer:
 
     async def put(
         self,
-        obj: UntypedObject,
+        obj: ObjectT,
         *,
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> tuple[UntypedObject, bool]:
+    ) -> tuple[ObjectT, bool]:
         """update(), which creates a missing object if its kind allows that. Returns also whether it did."""
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
@@ -201,15 +210,15 @@ class Writer:
 
     async def mutate(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str,
         name: str,
-        change: Callable[[UntypedObject], bool | None],
+        change: Callable[[ObjectT], bool | None],
         *,
         subresource: str = "",
         uid: str = "",
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> UntypedObject:
+    ) -> ObjectT:
         """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
 
         Writes nothing if `change` returns False.
@@ -217,7 +226,7 @@ class Writer:
         NotFound.
         """
 
-        def make(old: UntypedObject, _: WriteOptions) -> UntypedObject | None:
+        def make(old: ObjectT, _: WriteOptions) -> "ObjectT | None":
             lifecycle.check_same_object(kind, old.metadata, uid)
             new = copy_of(old)
             return None if change(new) is False else new
@@ -226,18 +235,18 @@ class Writer:
 
     async def _rewrite(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str,
         name: str,
-        make: Make,
+        make: Make[ObjectT],
         subresource: str,
         dry_run: bool,
         *,
         pipelined: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
-    ) -> UntypedObject:
-        async def request(old: UntypedObject) -> Update | None:
+    ) -> ObjectT:
+        async def request(old: ObjectT) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(
                     kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
@@ -251,7 +260,7 @@ class Writer:
 
     async def patch(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str,
         name: str,
         patch_type: str,
@@ -260,7 +269,7 @@ class Writer:
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> UntypedObject:
+    ) -> ObjectT:
         """Patches an object or a subresource of it, such as "status" or "scale". Returns the whole object.
 
         patch_type: "merge" (RFC 7386), "json" (RFC 6902) or "strategic".
@@ -275,8 +284,9 @@ class Writer:
         size = LONG_BYTES + 1 if may_copy else weight(patch)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
-        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
-            return patched(kind, old, patch_type, body, how, repeated)
+        def make(old: ObjectT, how: WriteOptions) -> ObjectT:
+            new: ObjectT = patched(kind, old, patch_type, body, how, repeated)
+            return new
 
         # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
         pipelined = (
@@ -303,7 +313,7 @@ class Writer:
         how = self._in_version(kind, how)
         scaling.check_scalable(how.view or kind, name)
 
-        def make(old: UntypedObject, how: WriteOptions) -> UntypedObject:
+        def make(old: Any, how: WriteOptions) -> Any:
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
             return scaling.scaled(old, scale, current_replicas, how.view)
 
@@ -312,13 +322,13 @@ class Writer:
 
     async def delete(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str,
         name: str,
         options: meta.DeleteOptions | None = None,
         *,
         how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> tuple[UntypedObject, bool]:
+    ) -> tuple[ObjectT, bool]:
         """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
 
         Returns its last state, and whether it is gone.
@@ -326,7 +336,7 @@ class Writer:
         """
         dry_run = deleting.is_dry_run(options)
 
-        async def request(old: UntypedObject) -> Delete:
+        async def request(old: ObjectT) -> Delete:
             its = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
             return Delete(kind, copy_of(old), old, "", dry_run, its, options)
 
@@ -341,14 +351,14 @@ class Writer:
 
     async def delete_collection(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str = "",
         labels: Selector | None = None,
         fields: FieldSelector | None = None,
         options: meta.DeleteOptions | None = None,
         *,
         how: WriteOptions = DEFAULT_OPTIONS,
-        deleted: Callable[[UntypedObject], None] | None = None,
+        deleted: Callable[[ObjectT], None] | None = None,
     ) -> int:
         """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching.
 
@@ -372,17 +382,17 @@ class Writer:
         return self._custom.reader.filter(form, namespace, labels, fields)
 
     async def allocate(
-        self, kind: Kind, namespace: str, name: str, plan: Callable[[UntypedObject], Awaitable[Claims]]
-    ) -> UntypedObject:
+        self, kind: Kind[ObjectT], namespace: str, name: str, plan: Callable[[ObjectT], Awaitable[Claims]]
+    ) -> ObjectT:
         """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
 
-        async def request(old: UntypedObject) -> Allocate:
+        async def request(old: ObjectT) -> Allocate:
             new = copy_of(old)
             return Allocate(kind, new, old, "allocation", claims=await plan(new), is_reviewed=True)
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
 
-    async def repair_cluster_ips(self, namespace: str, name: str) -> UntypedObject:
+    async def repair_cluster_ips(self, namespace: str, name: str) -> core.Service:
         """Gives a stored Service the addresses and IPAddresses that it lacks. Raises: Forbidden, NotFound."""
         return await self.allocate(SERVICE, namespace, name, self._cluster_ips.repair)
 
@@ -410,7 +420,7 @@ class Writer:
         raise modified(EVENT, name)
 
 
-def namespaced_name(kind: Kind, obj: UntypedObject) -> tuple[str, str]:
+def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
     """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
     namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
     return (namespace if kind.namespaced else ""), obj.metadata.name

@@ -9,6 +9,7 @@ from typing import Final
 from orchestra.base.clock import Clock
 from orchestra.base.token_bucket import Pace
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.kinds import ObjectT
 from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
 
 # Changes are gathered while they come faster than this, after those of two seconds.
@@ -27,11 +28,11 @@ class Gathering:
         # The watch, while it is being read ahead.
         self._watch: ObjectWatch | None = None
 
-    async def merged(self, first: ObjectBatch, watch: ObjectWatch) -> ObjectBatch:
+    async def merged(self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]) -> ObjectBatch[ObjectT]:
         """Returns the batch, during a burst together with the next ones. Raises what the watch raises."""
         if not self._pace.spend(self._now_ns(), len(first.events)):
             return first
-        newest: dict[bytes, ObjectEvent] = {}
+        newest: dict[bytes, ObjectEvent[ObjectT]] = {}
         batch = first
         self._watch = watch
         timer = asyncio.get_running_loop().call_later(SECONDS_MAX, self.hurry)

@@ -2,10 +2,10 @@
 
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
-from typing import Final, Literal
+from typing import Final, Generic, Literal
 
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.store.mvcc.model import Event, EventType, KeyValue
 from orchestra.store.objects.encoding import Decoder, name_only, with_revision
 from orchestra.store.objects.lists.filters import Filter
@@ -20,7 +20,7 @@ SHARED_BYTES: Final = 1 << 20
 EVENT_BYTES: Final = 256
 
 
-class ObjectEvent:
+class ObjectEvent(Generic[ObjectT_co]):
     """One change of one object. `obj` and `previous` decode on access; encoded() never decodes.
 
     One instance serves all watchers that are told the change at about the same time.
@@ -43,7 +43,7 @@ class ObjectEvent:
     def __init__(
         self,
         type_: ChangeType,
-        kind: Kind,
+        kind: Kind[ObjectT_co],
         decoder: Decoder,
         key: bytes,
         value: bytes,
@@ -63,14 +63,14 @@ class ObjectEvent:
         self._encoded: bytes | None = None
 
     @property
-    def obj(self) -> UntypedObject:
+    def obj(self) -> ObjectT_co:
         """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
         # If the object has only left a selector, the cache has its new state under this key and revision.
         decoder = Decoder() if self.type == "DELETED" else self._decoder
         return decoder.at(self._kind, self._key, self._value, self.revision)
 
     @property
-    def previous(self) -> UntypedObject | None:
+    def previous(self) -> ObjectT_co | None:
         """The object before the change; None if it is new, or its previous revision is compacted."""
         return None if self._previous is None else self._decoder.decode(self._kind, self._previous)
 
@@ -85,7 +85,7 @@ class ObjectEvent:
             self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
         return self._encoded
 
-    def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent":
+    def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent[ObjectT_co]":
         """The event of the same change with another stored object, and without a previous one."""
         return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
 
@@ -104,14 +104,14 @@ class ObjectEvent:
 
 
 @dataclass(frozen=True, slots=True)
-class ObjectBatch:
+class ObjectBatch(Generic[ObjectT_co]):
     """The events of one or more whole revisions; a bookmark if there are none.
 
     revision: where to resume. initial_end: this batch completes the initial state.
     """
 
     revision: int
-    events: Sequence[ObjectEvent]
+    events: Sequence[ObjectEvent[ObjectT_co]]
     initial_end: bool = False
 
 

@@ -3,9 +3,10 @@
 import asyncio
 from collections import deque
 from types import TracebackType
-from typing import Self
+from typing import Any, Generic, Self
 
 from orchestra.base.errors import Expired
+from orchestra.objects.kinds import ObjectT_co
 from orchestra.store.kv.contract import Compacted, Watch
 from orchestra.store.mvcc.model import Event, KeyValue, Range
 from orchestra.store.objects.encoding import Decoder
@@ -18,7 +19,7 @@ from orchestra.store.objects.watches.watch_cache import BOOKMARK_EVENTS, Cursor,
 __all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 
 
-class ObjectWatch:
+class ObjectWatch(Generic[ObjectT_co]):
     """An open watch of one kind: `async for batch in watch`. Close it when done.
 
     feeds: serve the watch whenever it is not behind. Without them it always reads the store on its own.
@@ -31,7 +32,7 @@ class ObjectWatch:
         self,
         store: GuardedStore,
         decoder: Decoder,
-        wanted: Filter,
+        wanted: Filter[ObjectT_co],
         revision: int,
         initial: bool | None = None,
         feeds: Feeds | None = None,
@@ -71,9 +72,10 @@ class ObjectWatch:
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> ObjectBatch:
+    async def __anext__(self) -> ObjectBatch[ObjectT_co]:
         while not self._closed:
-            batch = None
+            # Events are shared between the watches of all kinds, so only the filter determines their type.
+            batch: ObjectBatch[Any] | None = None
             cursor = self._cursor
             if self._behind:
                 await (asyncio.sleep(0) if self._feeds is None else self._feeds.turn())

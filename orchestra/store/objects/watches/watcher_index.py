@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.keyindex import in_range
@@ -81,7 +81,8 @@ class Audiences(Generic[Audience]):
         if by_node or by_label:
             for kv in (change.prev_kv, change.kv if change.type == EventType.PUT else None):
                 if kv is not None:
-                    obj = self._decoder.decode(self._kind, kv)
+                    # Only kinds with a `spec.nodeName` have watchers by node.
+                    obj: Any = self._decoder.decode(self._kind, kv)
                     if by_node:
                         terms[_NODE, obj.spec.nodeName] = None
                     if by_label:

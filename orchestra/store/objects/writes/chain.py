@@ -7,7 +7,7 @@ are in their strategies and in the plugins of `admission`. Webhooks and policies
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from orchestra.aio.long_work import compute_in_thread
@@ -66,7 +66,7 @@ class Managers:
         """
         how = request.how
         if how.keeps_managers:
-            request.managers = packing.pack_of(request.old.metadata)
+            request.managers = packing.pack_of(request.existing.metadata)
         elif request.managers is None and isinstance(request, _RECORDED):
             if request.subresource == "status" and not how.manager:
                 request.managers = recording.pack_kept_by_own_status(request.old)
@@ -96,9 +96,9 @@ class Managers:
 
 
 class _Chosen(NamedTuple):
-    mutating: Sequence[Plugin]
-    admitting: Sequence[Plugin]
-    told: Sequence[Plugin]
+    mutating: Sequence[Plugin[Any]]
+    admitting: Sequence[Plugin[Any]]
+    told: Sequence[Plugin[Any]]
 
 
 class Chain:
@@ -106,7 +106,7 @@ class Chain:
 
     def __init__(
         self,
-        plugins: Sequence[Plugin],
+        plugins: Sequence[Plugin[Any]],
         managers: Managers,
         facts: Facts,
         committer: Committer,
@@ -140,7 +140,7 @@ class Chain:
             )
         return found
 
-    async def write(self, request: Write, kv: KeyValue | None = None) -> Written | WriteConflict:
+    async def write(self, request: Write, kv: KeyValue | None = None) -> Written[Any] | WriteConflict:
         """Writes the request's object in the place of `kv`, which is None for a create.
 
         A conflict asks for another attempt, with a new request. Raises: ApiError.
@@ -209,7 +209,7 @@ class Chain:
                     await review.validate()
                 if not await self._store.holds(request.assumed):
                     return WriteConflict(kv)
-            return Written(request.old)
+            return Written(request.existing)
         try:
             if is_large:
                 await run_for(request.kind, True, partial(quickly, _validate, request))
@@ -249,12 +249,12 @@ def _keep_hidden_annotations(request: Write) -> None:
     """Puts back the annotations that an update lacks because its writer has not seen them."""
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
-    stored = request.old.metadata.annotations
+    stored = request.existing.metadata.annotations
     for key in hidden_from(request.how.manager, request.how.hidden_annotations, request.old):
         request.obj.metadata.annotations.setdefault(key, stored[key])
 
 
-async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
+async def _mutate_again(plugins: Sequence[Plugin[Any]], request: Write) -> None:
     for plugin in plugins:
         await plugin.mutate_again(request)
 

@@ -11,7 +11,7 @@ import asyncio
 import random
 from collections.abc import Sequence
 from itertools import count
-from typing import Final
+from typing import Final, Generic
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
@@ -19,7 +19,7 @@ from orchestra.base.errors import ApiError, Conflict, TooLarge, Unavailable
 from orchestra.base.records import dataclass, record
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
@@ -139,10 +139,10 @@ class WriteConflict:
 
 
 @record
-class Written:
+class Written(Generic[ObjectT_co]):
     """The object as written. removed: it was deleted, and this was its last state."""
 
-    obj: UntypedObject
+    obj: ObjectT_co
     removed: bool = False
 
 

@@ -17,6 +17,7 @@ from orchestra.objects.generic.validation import (
     validate_written,
     warnings_of,
 )
+from orchestra.objects.kinds import ObjectT_co
 from orchestra.objects.ownership import packing, recording
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -25,7 +26,7 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, R
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
 
 
-class Write(Request):
+class Write(Request[ObjectT_co]):
     """A request, with the steps that need no other object."""
 
     __slots__ = ()
@@ -79,7 +80,7 @@ class Write(Request):
 
 
 @dataclass(slots=True)
-class Create(Write):
+class Create(Write[ObjectT_co]):
     """Stores a new object. `name_suffix` completes a generateName."""
 
     operation = CREATE
@@ -116,11 +117,12 @@ class Create(Write):
         return None
 
 
-class Update(Write):
+class Update(Write[ObjectT_co]):
     """Replaces an object or a subresource of it. It removes an object whose last finalizer it takes."""
 
     __slots__ = ()
     operation = UPDATE
+    old: ObjectT_co
 
     @property
     def _part(self) -> str:
@@ -159,7 +161,7 @@ class Update(Write):
         return [] if self._part else warnings_of(self.obj, self.old)
 
 
-class NewPhase(Update):
+class NewPhase(Update[ObjectT_co]):
     """Orchestra's update of a pod's status to another phase: `obj` is a copy of `old` with that status.
 
     That is a change in whatever form the status is, so the pod need not be compared or copied again.
@@ -177,17 +179,18 @@ class NewPhase(Update):
         return True
 
 
-class Bind(Write):
+class Bind(Write[ObjectT_co]):
     """Places a pod on a node: `obj` is the pod as `lifecycle.prepare_binding` returns it."""
 
     __slots__ = ()
     operation = UPDATE
+    old: ObjectT_co
 
     def violations(self) -> list[Violation]:
         return strict.metadata_violations(self.obj, self.old)
 
 
-class Allocate(Write):
+class Allocate(Write[ObjectT_co]):
     """Stores what a master has allocated to an object, with its claims.
 
     It is not validated: it sets fields that nobody else may change, also in objects of earlier releases.
@@ -195,16 +198,18 @@ class Allocate(Write):
 
     __slots__ = ()
     operation = UPDATE
+    old: ObjectT_co
 
     def prepare(self, now_ns: int) -> bool:
         return bool(self.claims.taken) or self.obj != self.old
 
 
-class Delete(Write):
+class Delete(Write[ObjectT_co]):
     """Removes an object, or marks it until its grace period and its finalizers are over."""
 
     __slots__ = ()
     operation = DELETE
+    old: ObjectT_co
 
     def prepare(self, now_ns: int) -> bool:
         options = self.options

@@ -8,7 +8,7 @@ from contextlib import suppress
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -17,7 +17,7 @@ from orchestra.store.objects.writes.commit import Pipeline, WriteConflict, Writt
 from orchestra.store.objects.writes.operations import Create, Write
 
 # Makes the request of one attempt from the stored object; None: nothing to write.
-Attempt = Callable[[UntypedObject], Awaitable[Write | None]]
+Attempt = Callable[[ObjectT], Awaitable[Write | None]]
 
 # A create is repeated when a generated name, port or address is taken, or a premise of admission has changed.
 CREATE_TRIES = 16
@@ -50,12 +50,12 @@ class Retrier:
             raise not_found(kind.resource, name)
         return kv
 
-    async def create(self, attempt: Callable[[], Awaitable[Create]]) -> UntypedObject:
+    async def create(self, attempt: Callable[[], Awaitable[Create[ObjectT]]]) -> ObjectT:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()
             is_generated = request.is_admitted or not request.obj.metadata.name
-            written = await self._chain.write(request)
+            written: Written[ObjectT] | WriteConflict = await self._chain.write(request)
             if isinstance(written, Written):
                 return written.obj
             existing = written.kv
@@ -78,8 +78,14 @@ class Retrier:
         )
 
     async def run(
-        self, kind: Kind, namespace: str, name: str, attempt: Attempt, *, pipelined: bool = False
-    ) -> Written:
+        self,
+        kind: Kind[ObjectT],
+        namespace: str,
+        name: str,
+        attempt: Attempt[ObjectT],
+        *,
+        pipelined: bool = False,
+    ) -> Written[ObjectT]:
         """Writes over a stored object, again after each conflict. Raises: NotFound, Conflict.
 
         pipelined: `attempt` has no side effects and does not use the resourceVersion, so it may be given what
@@ -102,7 +108,9 @@ class Retrier:
                 kv = await self._store.get(read.key)
         raise modified(kind, name)
 
-    async def run_hopefully(self, kind: Kind, namespace: str, name: str, attempt: Attempt) -> Written:
+    async def run_hopefully(
+        self, kind: Kind[ObjectT], namespace: str, name: str, attempt: Attempt[ObjectT]
+    ) -> Written[ObjectT]:
         """run(), for an object that this master's copy of the store is likely to have as it is now.
 
         The first attempt does not ask a majority whether that copy is current: its transaction finds that
@@ -124,7 +132,9 @@ class Retrier:
                     return written
         return await self.run(kind, namespace, name, attempt)
 
-    async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
+    async def _once(
+        self, kind: Kind[ObjectT], kv: KeyValue, attempt: Attempt[ObjectT]
+    ) -> Written[ObjectT] | WriteConflict:
         is_large = len(kv.value) > _LARGE_BYTES
         if is_large:
             await yield_if_due(for_response=True)
@@ -135,8 +145,8 @@ class Retrier:
         return Written(old) if request is None else await self._chain.write(request, kv)
 
     async def _after_pending(
-        self, kind: Kind, key: bytes, attempt: Attempt
-    ) -> Written | WriteConflict | None:
+        self, kind: Kind[ObjectT], key: bytes, attempt: Attempt[ObjectT]
+    ) -> Written[ObjectT] | WriteConflict | None:
         """Tries on top of a pending write. None if there is none, or if the store was not asked.
 
         A refusal, or the finding that nothing changes, holds only for an object that is really stored.

@@ -42,7 +42,7 @@ class NamespaceLifecycle(InformedPlugin):
             )
 
 
-class PodSecurity(InformedPlugin):
+class PodSecurity(InformedPlugin[core.Pod]):
     """Enforces the namespace's level of Pod Security, and gives its pods the annotation CONFINED.
 
     An update is checked if it gives the pod another container, image or device.
@@ -52,7 +52,7 @@ class PodSecurity(InformedPlugin):
     operations = (CREATE, UPDATE)
     subresources = ("", "ephemeralcontainers")
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[core.Pod]) -> None:
         pod = request.obj
         if request.old is not None and _additions(pod) == _additions(request.old):
             return

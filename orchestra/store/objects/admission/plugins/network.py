@@ -1,6 +1,7 @@
 """Admission of Services, of the ranges that their addresses come from, and of Ingresses."""
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of
@@ -18,14 +19,17 @@ from orchestra.store.objects.allocators.cluster_ips import ClusterIps
 from orchestra.store.objects.allocators.node_ports import NodePorts, release
 from orchestra.store.objects.reservations import Claims
 
+if TYPE_CHECKING:
+    from orchestra.pb import core, networking
 
-class ServiceRanges(InformedPlugin):
+
+class ServiceRanges(InformedPlugin["networking.ServiceCIDR"]):
     """Keeps the cluster's address ranges apart, and keeps the ServiceCIDR that holds them."""
 
     kinds = (SERVICE_CIDR,)
     operations = (CREATE, UPDATE, DELETE)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[networking.ServiceCIDR]") -> None:
         if request.operation is DELETE:
             if request.name == KUBERNETES:
                 raise request.forbidden("it holds the cluster's ranges: change them with `orchestra edit`")
@@ -39,12 +43,12 @@ class ServiceRanges(InformedPlugin):
             raise request.forbidden(why)
 
 
-class DefaultIngressClass(InformedPlugin):
+class DefaultIngressClass(InformedPlugin["networking.Ingress"]):
     """Gives a new Ingress that names no class the default one; of several, the newest."""
 
     kinds = (INGRESS,)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[networking.Ingress]") -> None:
         ingress = request.obj
         if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
@@ -55,13 +59,13 @@ class DefaultIngressClass(InformedPlugin):
             ingress.spec.ingressClassName = newest.metadata.name
 
 
-class MissingIngressClass(InformedPlugin):
+class MissingIngressClass(InformedPlugin["networking.Ingress"]):
     """Warns of a class that does not exist. Many charts name `nginx`, and get no address and no event."""
 
     kinds = (INGRESS,)
     operations = (CREATE, UPDATE)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[networking.Ingress]") -> None:
         name = request.obj.spec.ingressClassName
         # A dry run has not stored the class that the same manifests bring.
         if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
@@ -76,7 +80,7 @@ class MissingIngressClass(InformedPlugin):
             )
 
 
-class ServiceAddresses(Plugin):
+class ServiceAddresses(Plugin["core.Service"]):
     """Gives a Service its node ports and cluster IPs, and frees them in the write that removes it."""
 
     kinds = (SERVICE,)
@@ -87,10 +91,11 @@ class ServiceAddresses(Plugin):
         self._ports = ports
         self._addresses = addresses
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[core.Service]") -> None:
         new = request.obj
         old = request.old
         if request.removes:
+            old = request.existing
             request.claims += Claims(
                 released=release(old) + await self._addresses.release(old, addresses_of(old))
             )

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from operator import attrgetter
+from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_ACCOUNT
 from orchestra.objects.pods import token_volume
@@ -12,24 +13,27 @@ from orchestra.objects.pods.static_pods import mirrored
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import Facts, InformedPlugin
 
+if TYPE_CHECKING:
+    from orchestra.pb import core, scheduling
+
 _IS_DEFAULT = attrgetter("globalDefault")
 
 
-class DefaultTolerations(Plugin):
+class DefaultTolerations(Plugin["core.Pod"]):
     """Gives a pod the two default tolerations."""
 
     kinds = (POD,)
     operations = (CREATE, UPDATE)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[core.Pod]") -> None:
         default_tolerations.add_defaults(request.obj, request.old)
 
-    async def mutate_again(self, request: Request) -> None:
+    async def mutate_again(self, request: "Request[core.Pod]") -> None:
         # The default tolerations that the pod has by now are not its author's.
         default_tolerations.add_missing(request.obj, request.old)
 
 
-class PodAccount(InformedPlugin):
+class PodAccount(InformedPlugin["core.Pod"]):
     """Gives a new pod its ServiceAccount, with the token's volume and the pull secrets.
 
     `suffix` returns the random end of a name.
@@ -42,14 +46,14 @@ class PodAccount(InformedPlugin):
         super().__init__(facts)
         self._suffix = suffix
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
             if not mirrored(request.obj):
                 await self._complete(request)
         elif not request.how.strict:
             _keep_account(request)
 
-    async def _complete(self, request: Request) -> None:
+    async def _complete(self, request: "Request[core.Pod]") -> None:
         spec = request.obj.spec
         name = account_of(request.obj)
         namespace = request.namespace
@@ -66,23 +70,23 @@ class PodAccount(InformedPlugin):
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
 
 
-def _keep_account(request: Request) -> None:
+def _keep_account(request: "Request[core.Pod]") -> None:
     """Lets a program replace a pod by the manifest that it created it from, as 0.4.0 did."""
     spec = request.obj.spec
-    old = request.old.spec
+    old = request.existing.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.named(spec) is None and (name := token_volume.left_to_agent(old)):
         token_volume.mount(spec, name)
 
 
-class PodPriority(InformedPlugin):
+class PodPriority(InformedPlugin["core.Pod"]):
     """Gives a new pod the priority and the preemption policy of its class. An update keeps both."""
 
     kinds = (POD,)
     operations = (CREATE, UPDATE)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[core.Pod]") -> None:
         spec = request.obj.spec
         if request.old is not None:
             priorities.keep(spec, request.old.spec)
@@ -95,13 +99,13 @@ class PodPriority(InformedPlugin):
             request.refuse_if_strict(why)
 
 
-class PriorityClassRules(InformedPlugin):
+class PriorityClassRules(InformedPlugin["scheduling.PriorityClass"]):
     """Refuses a second PriorityClass with globalDefault, and keeps the system's classes."""
 
     kinds = (PRIORITY_CLASS,)
     operations = (CREATE, UPDATE, DELETE)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[scheduling.PriorityClass]") -> None:
         if request.operation is DELETE:
             if request.name in priorities.SYSTEM:
                 request.refuse_if_strict("this is a system priority class and cannot be deleted")
@@ -112,12 +116,12 @@ class PriorityClassRules(InformedPlugin):
                 raise request.forbidden(f"{why}. Only one default can exist")
 
 
-class PodRuntimeClass(InformedPlugin):
+class PodRuntimeClass(InformedPlugin["core.Pod"]):
     """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass."""
 
     kinds = (POD,)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[core.Pod]") -> None:
         pod = request.obj
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName

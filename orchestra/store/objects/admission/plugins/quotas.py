@@ -9,11 +9,12 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import lru_cache, partial
-from typing import Final
+from typing import Any, Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import forbidden
 from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, UntypedObject
+from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
 from orchestra.pb import core
@@ -32,7 +33,7 @@ _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
 
 
-class LimitRanger(InformedPlugin):
+class LimitRanger(InformedPlugin[ObjectWithSpec]):
     """Gives a new pod the defaults of the namespace's LimitRanges, and holds pods and claims to them."""
 
     kinds = limit_ranges.LIMITED
@@ -46,7 +47,7 @@ class LimitRanger(InformedPlugin):
                 complete = partial(limit_ranges.with_defaults, request.obj, ranges)
                 request.obj = await run_for(request.kind, _is_long(request, ranges), complete)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: Request[ObjectWithSpec]) -> None:
         new = request.obj
         old = request.old
         if old is not None and new.spec == old.spec:
@@ -87,7 +88,7 @@ class Quotas:
         # The namespaces that may have a quota.
         self._governed: dict[str, asyncio.Lock] = {}
 
-    def wants(self, request: Request) -> bool:
+    def wants(self, request: Request[Any]) -> bool:
         """Whether the write can use more of a quota."""
         kind = request.kind
         if request.operation is CREATE:
@@ -96,7 +97,7 @@ class Quotas:
             request.subresource in _RESIZING
             and kind in quotas.MEASURED
             and not request.removes
-            and request.obj.spec != request.old.spec
+            and request.obj.spec != request.existing.spec
         )
 
     def suspect(self, namespace: str) -> None:
@@ -125,7 +126,7 @@ class Quotas:
         charges = [await self._charge(quota, request) for quota in found]
         return Claims([each for each in charges if each is not None], unchanged=[same])
 
-    async def _charge(self, quota: core.ResourceQuota, request: Request) -> Claim | None:
+    async def _charge(self, quota: core.ResourceQuota, request: Request[Any]) -> Claim | None:
         kind = request.kind
         new = request.obj
         old = request.old

@@ -1,10 +1,13 @@
 """Admission of claims and volumes."""
 
+from typing import TYPE_CHECKING
+
 from orchestra.objects.kinds import (
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
     STORAGE_CLASS,
     VOLUME_ATTRIBUTES_CLASS,
+    Kind,
 )
 from orchestra.objects.volumes import (
     ATTRIBUTES_PROTECTION,
@@ -17,19 +20,22 @@ from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import InformedPlugin
 
-_PROTECTIONS = {
+if TYPE_CHECKING:
+    from orchestra.pb import storage
+
+_PROTECTIONS: dict[Kind, str] = {
     PERSISTENT_VOLUME_CLAIM: CLAIM_PROTECTION,
     PERSISTENT_VOLUME: VOLUME_PROTECTION,
     VOLUME_ATTRIBUTES_CLASS: ATTRIBUTES_PROTECTION,
 }
 
 
-class DefaultStorageClass(InformedPlugin):
+class DefaultStorageClass(InformedPlugin["storage.PersistentVolumeClaim"]):
     """Gives a new claim that names no class the default one."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
         if lacks_class(claim) and (name := default_class(await self._facts.all(request, STORAGE_CLASS))):
             claim.spec.storageClassName = name
@@ -47,15 +53,15 @@ class StorageProtection(Plugin):
             request.obj.metadata.finalizers.append(finalizer)
 
 
-class ClaimGrowth(InformedPlugin):
+class ClaimGrowth(InformedPlugin["storage.PersistentVolumeClaim"]):
     """Lets a claim grow only if its class allows that."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
     operations = (UPDATE,)
 
-    async def admit(self, request: Request) -> None:
+    async def admit(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
-        old = request.old
+        old = request.existing
         had = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
         if storage_bytes(claim.spec.resources.requests) <= had:
             return

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread
@@ -36,13 +37,13 @@ class PolicyReviewer(Reviewer):
         review.finish()
 
 
-class CompiledExpressions(Plugin):
+class CompiledExpressions(Plugin[Any]):
     """Compiles an object's expressions in a thread, so that its validation finds them compiled."""
 
     kinds = (VALIDATING_ADMISSION_POLICY, MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION)
     operations = (CREATE, UPDATE)
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: Request[Any]) -> None:
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")

@@ -1,0 +1,49 @@
+"""Types for code that treats the objects of several kinds alike.
+
+With a union, a field can be used only if every member has it; `isinstance` selects a member. The two
+protocols are for code that handles all kinds and does not depend on what is in a spec or a status.
+
+Only type checkers see these definitions. At run time each name is `Any`, so that this module loads no
+generated message.
+"""
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from typing import Protocol, TypeAlias
+
+    from orchestra.objects.kinds import ApiObject
+    from orchestra.pb import admissionregistration, apps, batch, core, rbac
+
+    # A ReplicaSet or its predecessor, whose `spec.selector` is a plain map of labels.
+    ReplicaSetLike: TypeAlias = apps.ReplicaSet | core.ReplicationController
+    # The built-in kinds with `spec.replicas` and the subresource `scale`.
+    ScalableObject: TypeAlias = ReplicaSetLike | apps.Deployment | apps.StatefulSet
+    # The kinds that create pods from `spec.template` and select them by `spec.selector`.
+    WorkloadObject: TypeAlias = ScalableObject | apps.DaemonSet | batch.Job
+
+    RoleLike: TypeAlias = rbac.Role | rbac.ClusterRole
+    RoleBindingLike: TypeAlias = rbac.RoleBinding | rbac.ClusterRoleBinding
+
+    WebhookLike: TypeAlias = admissionregistration.MutatingWebhook | admissionregistration.ValidatingWebhook
+    WebhookConfigurationLike: TypeAlias = (
+        admissionregistration.MutatingWebhookConfiguration
+        | admissionregistration.ValidatingWebhookConfiguration
+    )
+
+    class ObjectWithSpec(ApiObject, Protocol):
+        """An object of any kind that has a `spec`."""
+
+        @property
+        def spec(self) -> Any: ...
+
+    class ObjectWithStatus(ApiObject, Protocol):
+        """An object of any kind that has a `status`."""
+
+        @property
+        def status(self) -> Any: ...
+
+else:
+    ReplicaSetLike = ScalableObject = WorkloadObject = Any
+    RoleLike = RoleBindingLike = WebhookLike = WebhookConfigurationLike = Any
+    ObjectWithSpec = ObjectWithStatus = Any
