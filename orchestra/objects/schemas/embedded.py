@@ -5,9 +5,10 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.codec import FieldProblem, decode, to_json
-from orchestra.objects.validation.field_checks import each, kind_name
+from orchestra.objects.validation.field_checks import kind_name
 from orchestra.objects.validation.metadata import (
     validate_annotations,
+    validate_finalizer_syntax,
     validate_labels,
     validate_owner_references,
 )
@@ -56,5 +57,5 @@ def _metadata(found: Findings, metadata: meta.ObjectMeta) -> None:
     validate_labels(found, metadata.labels, "metadata.labels")
     validate_annotations(found, metadata.annotations, "metadata.annotations")
     validate_owner_references(found, metadata, "metadata.ownerReferences")
-    for path, finalizer in each("metadata.finalizers", metadata.finalizers):
-        found.check(path, finalizer, names.qualified_name)
+    for index, finalizer in enumerate(metadata.finalizers):
+        validate_finalizer_syntax(found, finalizer, "metadata.finalizers", index)

@@ -13,6 +13,7 @@ from orchestra.objects.schemas.paths import Link, text_of
 from orchestra.objects.schemas.scalars import Matcher, number_faults, should, string_faults, wrong_type
 from orchestra.objects.schemas.values import EXACT_MAX, INTEGER_MAX, INTEGER_MIN, identity, number, weight
 from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.validation.causes import with_path_prefix
 
 _CHARACTERS_PER_STEP: Final = 32
 
@@ -120,8 +121,8 @@ class Validator:
                 self._add(Fault((link, key), REQUIRED))
         if node.embedded and link is not None and len(self.embedded) < FAULTS_MAX:
             self._spend(20 + 4 * weight(value.get("metadata")))
-            for path, message, reason in embedded_violations(value)[:FAULTS_MAX]:
-                self.embedded.append(Violation(f"{text_of(_bracketed(link))}.{path}", message, reason))
+            for violation in embedded_violations(value)[:FAULTS_MAX]:
+                self.embedded.append(with_path_prefix(f"{text_of(_bracketed(link))}.", violation))
 
     def _items(self, node: Node, value: list[Any], link: Link, old: Any) -> None:
         if (child := node.items) is None:

@@ -13,7 +13,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
 from orchestra.objects.validation.field_checks import each, kind_name, present
-from orchestra.objects.validation.violations import Findings, shown
+from orchestra.objects.validation.violations import INVALID, Findings, shown
 from orchestra.objects.validation.webhooks import (
     set_client_defaults,
     validate_client,
@@ -83,7 +83,9 @@ class DefinitionStrategy(Strategy[Definition]):
             found.invalid("metadata.name", obj.metadata.name, 'must be spec.names.plural+"."+spec.group')
         if found.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
             found.invalid("spec.group", spec.group, "should be a domain with at least one dot")
-        found.one_of("spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False)
+        found.with_kubernetes_reason(INVALID).one_of(
+            "spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False
+        )
         found.at_most("spec.versions", len(spec.versions), VERSIONS_MAX)
         for path, version in each("spec.versions", spec.versions[:VERSIONS_MAX]):
             _version(found, version, path)

@@ -100,7 +100,9 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         _validate_selected_labels(found, obj)
         found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
         found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
-        found.one_of("spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False)
+        found.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
+            "spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False
+        )
         if strategy.type == "RollingUpdate":
             _validate_rolling(found, obj)
 

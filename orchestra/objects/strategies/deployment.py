@@ -168,7 +168,8 @@ def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> Non
     from orchestra.objects.validation.workload.replicated import validate_share
 
     path = "spec.strategy"
-    if not found.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
+    at_strategy = found.with_kubernetes_path(f"{path}.type", path)
+    if not at_strategy.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return
     if strategy.type == "Recreate":
         if strategy.HasField("rollingUpdate"):

@@ -95,7 +95,9 @@ def _rule(found: Findings, rule: flowcontrol.PolicyRulesWithSubjects, path: str)
             found, f"{at}.namespaces", one.namespaces, "namespaces", detail
         ):
             for name_path, name in each(f"{at}.namespaces", one.namespaces):
-                found.check(name_path, name, names.dns_label)
+                found.with_kubernetes_path(name_path, f"{at}.namespace").check(
+                    name_path, name, names.dns_label
+                )
     for at, one in each(f"{path}.nonResourceRules", rule.nonResourceRules):
         _verbs(found, one.verbs, f"{at}.verbs")
         if wildcard_alone(found, f"{at}.nonResourceURLs", one.nonResourceURLs, "non-resource URLs"):

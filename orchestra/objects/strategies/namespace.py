@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.validation.metadata import validate_finalizers
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import INVALID, Findings
 from orchestra.pb import core
 
 # Stays in spec.finalizers until the namespace controller has deleted the content.
@@ -83,7 +83,9 @@ class NamespaceStrategy(Strategy[core.Namespace]):
         validate_finalizers(found, list(obj.spec.finalizers), "spec.finalizers")
         for key in (LABEL_PREFIX + mode for mode in MODES):
             if key in obj.metadata.labels:
-                found.one_of(f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False)
+                found.with_kubernetes_reason(INVALID).one_of(
+                    f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False
+                )
             version = obj.metadata.labels.get(f"{key}-version", "latest")
             if not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]*)", version):
                 found.lenient.invalid(

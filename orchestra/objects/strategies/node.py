@@ -91,9 +91,10 @@ class NodeStrategy(Strategy[core.Node]):
         seen = set[tuple[str, str]]()
         for index, taint in enumerate(obj.spec.taints):
             path = f"spec.taints[{index}]"
-            found.check(f"{path}.key", taint.key, names.qualified_name)
-            found.check(f"{path}.value", taint.value, names.label_value)
-            found.one_of(
+            taint_errors = found.with_kubernetes_path(path, f"metadata.taints[{index}]")
+            taint_errors.check(f"{path}.key", taint.key, names.qualified_name)
+            taint_errors.check(f"{path}.value", taint.value, names.label_value)
+            taint_errors.one_of(
                 f"{path}.effect",
                 taint.effect,
                 ("NoSchedule", "PreferNoSchedule", "NoExecute"),
@@ -101,7 +102,7 @@ class NodeStrategy(Strategy[core.Node]):
             )
             key = (taint.key, taint.effect)
             if key in seen:
-                found.duplicate(path, f"{taint.key}:{taint.effect}")
+                taint_errors.duplicate(path, f"{taint.key}:{taint.effect}")
             seen.add(key)
         blocks = obj.spec.podCIDRs
         for index, block in enumerate(blocks):

@@ -139,7 +139,9 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 "spec.persistentvolumesource", "spec.persistentvolumesource is immutable after creation"
             )
         if new.spec.volumeMode != old.spec.volumeMode:
-            found.immutable("spec.volumeMode", new.spec.volumeMode)
+            found.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
+                "spec.volumeMode", new.spec.volumeMode
+            )
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -147,7 +149,9 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             and not may_move
         ):
             why = "field is immutable, except for updating from beta label to GA"
-            found.invalid("spec.nodeAffinity", new.spec.nodeAffinity, why)
+            found.with_kubernetes_path("spec.nodeAffinity", "nodeAffinity").invalid(
+                "spec.nodeAffinity", new.spec.nodeAffinity, why
+            )
         if old.spec.volumeAttributesClassName and not new.spec.HasField("volumeAttributesClassName"):
             why = "update from non-nil value to nil is forbidden"
             found.lenient.forbidden("spec.volumeAttributesClassName", why)

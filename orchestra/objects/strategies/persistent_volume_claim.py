@@ -70,7 +70,8 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         found.not_blank("spec", obj.spec, "volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
-                found.forbidden(f"spec.{field}", f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}")
+                why = f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}"
+                found.with_kubernetes_path(f"spec.{field}", "spec").forbidden(f"spec.{field}", why)
 
     def validate(self, found: Findings, obj: storage.PersistentVolumeClaim) -> None:
         from orchestra.objects.validation.storage import validate_claim_spec

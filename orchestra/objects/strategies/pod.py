@@ -151,7 +151,8 @@ class PodStrategy(Strategy[core.Pod]):
         for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
             if len(container.resizePolicy) < len(known.resizePolicy):
                 why = "pod updates may not change fields such as this one: repeat the stored policies"
-                found.forbidden(f"spec.containers[{index}].resizePolicy", why)
+                path = f"spec.containers[{index}].resizePolicy"
+                found.with_kubernetes_path(path, "spec").forbidden(path, why)
 
     def validate(self, found: "Findings", obj: core.Pod) -> None:
         from orchestra.objects.validation.pod.spec import validate_pod

@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import INVALID, REQUIRED, Findings
 from orchestra.pb import core
 
 DOCS = {
@@ -58,18 +58,23 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     def validate(self, found: Findings, obj: core.ResourceQuota) -> None:
         for name, quantity in sorted(obj.spec.hard.items()):
             _bound(found, name, quantity.string)
-        paths = [f"spec.scopes[{i}]" for i in range(len(obj.spec.scopes))]
-        paths += (
-            f"spec.scopeSelector.matchExpressions[{i}]"
-            for i in range(len(obj.spec.scopeSelector.matchExpressions))
-        )
         requirements = requirements_of(obj)
         scopes = {each.scopeName for each in requirements}
-        for path, each in zip(paths, requirements, strict=True):
-            if found.one_of(path, each.scopeName, SCOPES, optional=False):
-                _scope(found, path, each, sorted(obj.spec.hard))
+        # The requirements begin with those of spec.scopes. Kubernetes leaves their indexes out of its paths.
+        for index, each in enumerate(requirements):
+            if index < len(obj.spec.scopes):
+                list_path = kubernetes_name_path = "spec.scopes"
+                path = f"{list_path}[{index}]"
+            else:
+                list_path = "spec.scopeSelector.matchExpressions"
+                kubernetes_name_path = f"{list_path}.scopeName"
+                path = f"{list_path}[{index - len(obj.spec.scopes)}]"
+            at_list = found.with_kubernetes_path(path, list_path)
+            at_name = found.with_kubernetes_path(path, kubernetes_name_path).with_kubernetes_reason(INVALID)
+            if at_name.one_of(path, each.scopeName, SCOPES, optional=False):
+                _scope(at_list, path, each, sorted(obj.spec.hard))
             if f"Not{each.scopeName}" in scopes:
-                found.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
+                at_list.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
 
     def validate_update(self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
         if set(new.spec.scopes) != set(old.spec.scopes):
@@ -122,9 +127,10 @@ def _scope(
     operator = requirement.operator
     scope = SCOPES[name]
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
-    found.one_of(f"{path}.operator", operator, operators, optional=False)
+    found.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
     if bool(requirement.values) != (operator in ("In", "NotIn")):
-        found.invalid(
+        values_errors = found if requirement.values else found.with_kubernetes_reason(REQUIRED)
+        values_errors.invalid(
             f"{path}.values", list(requirement.values), "must be set for In and NotIn, and only then"
         )
     for resource in resources:

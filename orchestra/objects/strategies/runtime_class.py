@@ -46,7 +46,9 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         found.check("handler", obj.handler, names.dns_label)
         validate_resource_list(found, obj.overhead.podFixed, "overhead.podFixed")
         validate_labels(found, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
-        validate_tolerations(found, obj.scheduling, "scheduling")
+        # Kubernetes repeats the field's name in the paths of these errors.
+        toleration_errors = found.with_kubernetes_path("scheduling", "scheduling.tolerations")
+        validate_tolerations(toleration_errors, obj.scheduling, "scheduling")
         seen = set[tuple[str, ...]]()
         for index, each in enumerate(obj.scheduling.tolerations):
             identity = (each.key, each.operator, each.value, each.effect)

@@ -123,12 +123,14 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
 
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
-                found.forbidden(f"spec.{field}", f"field is immutable: {_ONLY}")
+                found.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
+                    f"spec.{field}", f"field is immutable: {_ONLY}"
+                )
         # The templates are compared as JSON, where equal quantities such as 1024Mi and 1Gi are spelt alike.
         if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
             map(to_json, old.spec.volumeClaimTemplates)
         ):
-            found.forbidden(
+            found.with_kubernetes_path("spec.volumeClaimTemplates", "spec").forbidden(
                 "spec.volumeClaimTemplates",
                 "field is immutable: change the claims themselves, or delete the set with --cascade=orphan "
                 f"and create it again; {_ONLY}",

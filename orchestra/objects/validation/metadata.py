@@ -44,32 +44,59 @@ def _as_prefix(text: str) -> str:
     return text[:-1] + "a" if text.endswith(("-", ".")) else text
 
 
-def validate_labels(found: Findings, labels: Mapping[str, str], path: str) -> None:
-    """Checks keys and values of labels."""
+def validate_labels(
+    found: Findings, labels: Mapping[str, str], path: str, kubernetes_path: str | None = None
+) -> None:
+    """Checks the keys, the values and the total size of labels.
+
+    Kubernetes reports a malformed label at the whole map. `kubernetes_path` is its path for that map, if
+    that differs from `path`.
+    """
     size = 0
     for key, value in sorted(labels.items()):
         size += len(key.encode()) + len(value.encode())
-        item_path = f"{path}[{key}]" if _fits_path(key) else path
-        found.check(item_path, key, names.qualified_name)
-        found.check(item_path, value, names.label_value)
+        if names.qualified_name(key) is None and names.label_value(value) is None:
+            continue
+        item_path = _entry_path(path, key)
+        at_map = found.with_kubernetes_path(item_path, kubernetes_path or path)
+        (found if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
+        at_map.check(item_path, value, names.label_value)
     if size > LABELS_BYTES_MAX:
         found.too_long(path, LABELS_BYTES_MAX)
 
 
-def _fits_path(key: str) -> bool:
-    return len(key) <= names.SUBDOMAIN_LENGTH_MAX and not any(sign in key for sign in "[]\n")
+def _entry_path(map_path: str, key: str) -> str:
+    """Returns the path of a map's entry, or that of the map if the key cannot be written in a path."""
+    if len(key) > names.SUBDOMAIN_LENGTH_MAX or any(character in key for character in "[]\n"):
+        return map_path
+    return f"{map_path}[{key}]"
+
+
+def _has_valid_prefix(qualified_name: str) -> bool:
+    """Whether the `prefix` of a `prefix/name` is valid or absent."""
+    prefix, slash, _ = qualified_name.rpartition("/")
+    return not slash or names.dns_subdomain(prefix) is None
+
+
+def _has_empty_part(qualified_name: str) -> bool:
+    """Whether the first mistake in a `prefix/name` is an empty prefix or an empty name."""
+    prefix, slash, name = qualified_name.rpartition("/")
+    if slash and not prefix:
+        return True
+    return not name and _has_valid_prefix(qualified_name)
 
 
 def validate_annotations(found: Findings, annotations: Mapping[str, str], path: str) -> None:
-    """Checks keys and total size of annotations."""
+    """Checks the keys and the total size of annotations."""
     size = 0
     for key, value in sorted(annotations.items()):
         size += len(key.encode()) + len(value.encode())
-        found.check(
-            f"{path}[{key}]" if _fits_path(key) else path,
-            key,
-            lambda text: names.qualified_name(text.lower()),
-        )
+        problem = names.qualified_name(key.lower())
+        if problem is None:
+            continue
+        item_path = _entry_path(path, key)
+        kubernetes_path = path if _has_valid_prefix(key.lower()) else item_path
+        found.with_kubernetes_path(item_path, kubernetes_path).invalid(item_path, key, problem)
     if size > ANNOTATIONS_BYTES_MAX:
         found.too_long(path, ANNOTATIONS_BYTES_MAX)
 
@@ -79,13 +106,14 @@ def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: 
     controllers: list[str] = []
     for index, owner in enumerate(metadata.ownerReferences):
         item_path = f"{path}[{index}]"
+        at_list = found.with_kubernetes_path(item_path, path)
         for field in ("apiVersion", "kind", "name", "uid"):
             if not getattr(owner, field):
-                found.invalid(f"{item_path}.{field}", "", "must not be empty")
+                at_list.invalid(f"{item_path}.{field}", "", "must not be empty")
         if (owner.apiVersion, owner.kind) == ("v1", "Event"):
-            found.lenient.invalid(item_path, owner.name, "an Event is disallowed from being an owner")
+            at_list.lenient.invalid(item_path, owner.name, "an Event is disallowed from being an owner")
         if owner.apiVersion.count("/") > 1:
-            found.invalid(f"{item_path}.apiVersion", owner.apiVersion, "must be <group>/<version>, or v1")
+            at_list.invalid(f"{item_path}.apiVersion", owner.apiVersion, "must be <group>/<version>, or v1")
         if owner.controller:
             controllers.append(owner.name)
     if len(controllers) > 1:
@@ -97,12 +125,22 @@ def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: 
         )
 
 
+def validate_finalizer_syntax(found: Findings, finalizer: str, list_path: str, index: int) -> bool:
+    """Checks that a finalizer is a qualified name, and returns whether it is."""
+    problem = names.qualified_name(finalizer)
+    if problem is not None:
+        path = f"{list_path}[{index}]"
+        kubernetes_path = list_path if _has_valid_prefix(finalizer) else path
+        found.with_kubernetes_path(path, kubernetes_path).invalid(path, finalizer, problem)
+    return problem is None
+
+
 def validate_finalizers(
     found: Findings, finalizers: list[str], path: str, *, needs_domain: bool = True
 ) -> None:
     """Checks the names of finalizers."""
     for index, finalizer in enumerate(finalizers):
-        if not found.check(f"{path}[{index}]", finalizer, names.qualified_name):
+        if not validate_finalizer_syntax(found, finalizer, path, index):
             continue
         if needs_domain and "/" not in finalizer and finalizer not in STANDARD_FINALIZERS:
             found.invalid(

@@ -53,7 +53,9 @@ def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
     """Checks externalName, clusterIP, clusterIPs, ipFamilies and ipFamilyPolicy."""
     if spec.type == "ExternalName":
         if spec.clusterIP:
-            found.forbidden("spec.clusterIP", "may not be set when `type` is 'ExternalName'")
+            found.with_kubernetes_path("spec.clusterIP", "spec.clusterIPs").forbidden(
+                "spec.clusterIP", "may not be set when `type` is 'ExternalName'"
+            )
         found.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
         return
     found.choice("spec", spec, "ipFamilyPolicy", (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
@@ -71,7 +73,7 @@ def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
     if addresses[:1] != [HEADLESS]:
         _validate_cluster_ips(found, addresses, spec.ipFamilies[:])
     elif spec.type in ("NodePort", "LoadBalancer"):
-        found.invalid("spec.clusterIP", HEADLESS, f"may not be set to 'None' for {spec.type} services")
+        _invalid_address(found, 0, HEADLESS, f"may not be set to 'None' for {spec.type} services")
     elif len(addresses) > 1:
         found.invalid("spec.clusterIPs", addresses, "'None' must be the first and only value")
 
@@ -81,17 +83,24 @@ def address_path(index: int) -> str:
     return f"spec.clusterIPs[{index}]" if index else "spec.clusterIP"
 
 
+def _invalid_address(found: Findings, index: int, address: str, detail: str) -> None:
+    """Reports an invalid cluster IP. Kubernetes reports even the first address as an item of clusterIPs."""
+    path = address_path(index)
+    found.with_kubernetes_path(path, f"spec.clusterIPs[{index}]").invalid(path, address, detail)
+
+
 def _validate_cluster_ips(found: Findings, addresses: list[str], families: list[str]) -> None:
     seen = set[str]()
     for index, address in enumerate(addresses):
-        path = address_path(index)
-        family = family_of(address)
-        if not found.check(path, address, ip_problem):
+        problem = ip_problem(address)
+        if problem is not None:
+            _invalid_address(found, index, address, problem)
             continue
+        family = family_of(address)
         if family in seen:
-            found.invalid(path, address, "may specify no more than one IP for each IP family")
+            _invalid_address(found, index, address, "may specify no more than one IP for each IP family")
         elif index < len(families) and families[index] != family:
-            found.invalid(path, address, f"must be of the family in spec.ipFamilies[{index}]")
+            _invalid_address(found, index, address, f"must be of the family in spec.ipFamilies[{index}]")
         seen.add(family)
 
 
@@ -102,4 +111,4 @@ def validate_addresses_update(found: Findings, new: core.ServiceSpec, old: core.
     pairs = zip((new.clusterIP, *new.clusterIPs[1:]), (old.clusterIP, *old.clusterIPs[1:]), strict=False)
     for index, (address, before) in enumerate(pairs):
         if address != _canonical(before):
-            found.invalid(address_path(index), address, "field is immutable: it may not change once set")
+            _invalid_address(found, index, address, "field is immutable: it may not change once set")

@@ -67,11 +67,18 @@ def validate_service(found: Findings, service: core.Service) -> None:
 
 def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
     found.optional("spec", spec, "loadBalancerClass", names.qualified_name)
+    # Kubernetes spells this one field with a capital letter in its errors.
+    found = found.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
     for index, block in enumerate(spec.loadBalancerSourceRanges):
         found.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
-    for field, _ in spec.ListFields() if spec.type != "LoadBalancer" else ():
-        if field.name in ("loadBalancerClass", "loadBalancerSourceRanges", "allocateLoadBalancerNodePorts"):
-            found.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
+    if spec.type != "LoadBalancer":
+        for field, _ in spec.ListFields():
+            if field.name in (
+                "loadBalancerClass",
+                "loadBalancerSourceRanges",
+                "allocateLoadBalancerNodePorts",
+            ):
+                found.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
     path = "spec.healthCheckNodePort"
     number = spec.healthCheckNodePort
     if number and not has_health_check(spec):

@@ -1,23 +1,47 @@
-"""Collects violations, in the words of Kubernetes' field errors."""
+"""Collects the violations that validation finds in an object, worded like Kubernetes' field errors.
+
+Every validation rule takes a `Findings` and the path of the field that it checks, such as
+`spec.containers[0].image`, and adds a violation for each mistake.
+
+Some violations are *lenient*: they break a rule of Kubernetes that Orchestra 0.4.0 did not enforce, in an
+object that 0.4.0 was able to run. A *strict* write, such as a request to the REST API, is rejected for them.
+Other writes only get a warning, so that existing manifests keep working.
+"""
 
 import json
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
 from orchestra.base.errors import LenientViolation, Violation
 from orchestra.objects.quantity import Quantity, parse_quantity
+from orchestra.objects.validation.causes import with_kubernetes_version, with_path_prefix
 
-# Returns what is wrong with a text, or None.
+# A syntax check. It returns an error message, or None if the text is valid.
 Check = Callable[[str], str | None]
 
 VIOLATIONS_MAX = 1_000
 _SHOWN_LENGTH_MAX = 128
 
+# The two reasons that `Findings.with_kubernetes_reason` is given.
+INVALID: Final = "FieldValueInvalid"
+REQUIRED: Final = "FieldValueRequired"
+# The words with which a message begins, for each of Kubernetes' reasons.
+_MESSAGE_PREFIXES: Final = {
+    INVALID: "Invalid value",
+    REQUIRED: "Required value",
+    "FieldValueDuplicate": "Duplicate value",
+    "FieldValueForbidden": "Forbidden",
+    "FieldValueNotFound": "Not found",
+    "FieldValueNotSupported": "Unsupported value",
+    "FieldValueTooLong": "Too long",
+    "FieldValueTooMany": "Too many",
+}
 
-def shown(value: Any) -> str:
-    """A value in an error message: text in quotes, messages as JSON, cut to 128 characters."""
+
+def shown(value: object) -> str:
+    """Formats a value for an error message: as JSON, truncated to 128 characters."""
     if isinstance(value, Message):
         from orchestra.objects.codec import to_json
 
@@ -28,8 +52,15 @@ def shown(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":"))[:_SHOWN_LENGTH_MAX]
 
 
+def _message(reason: str, detail: str) -> str:
+    return f"{_MESSAGE_PREFIXES[reason]}: {detail}" if detail else _MESSAGE_PREFIXES[reason]
+
+
 class WholeSentence(Violation):
-    """A warning that Kubernetes words without a path before it. The path finds its line in a manifest."""
+    """A warning that Kubernetes prints without a field path.
+
+    The command line still uses the path, to find the line in the manifest.
+    """
 
     __slots__ = ()
 
@@ -38,93 +69,129 @@ class WholeSentence(Violation):
 
 
 class Findings:
-    """The violations found so far, at most 1000. Each method adds one, or checks a value first."""
+    """The violations of one object, at most VIOLATIONS_MAX. The counterpart of Kubernetes' field.ErrorList.
 
-    _violation: type[Violation] = Violation
+    The methods from `required` to `too_many` always add a violation. The later ones check a value first.
+    `lenient` and the methods `with_kubernetes_*` return a view, which adds violations to the same list.
+    """
+
+    # Views override these three.
+    _violation_class: type[Violation] = Violation
+    # Pairs of a path and Kubernetes' replacement for it, applied in this order: innermost field first.
+    _kubernetes_paths: tuple[tuple[str, str], ...] = ()
+    # Kubernetes' reason, or "" if it is the same as ours.
+    _kubernetes_reason = ""
 
     def __init__(self, *, compiles: bool = True) -> None:
         self.violations: list[Violation] = []
-        # Whether expressions in CEL are checked too.
+        # Whether the rules also compile CEL expressions.
         self.compiles = compiles
+
+    def _view(self) -> "Findings":
+        view = Findings(compiles=self.compiles)
+        view.violations = self.violations
+        view._violation_class = self._violation_class
+        view._kubernetes_paths = self._kubernetes_paths
+        view._kubernetes_reason = self._kubernetes_reason
+        return view
 
     @property
     def lenient(self) -> "Findings":
-        """The same findings, for rules that 0.4.0 did not have: `found.lenient.required(path)`.
-
-        What is reported through them refuses only a strict write.
-        """
-        view = Findings()
-        view.violations = self.violations
-        view._violation = LenientViolation
+        """A view whose violations are lenient (see the module's docstring)."""
+        view = self._view()
+        view._violation_class = LenientViolation
         return view
 
-    def _add(self, path: str, message: str, reason: str) -> None:
+    def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "Findings":
+        """Returns a view for the field at `path`, whose violations Kubernetes reports at `kubernetes_path`.
+
+        The replacement also applies to the fields below `path`. `causes.py` explains why there are two paths.
+        """
+        view = self._view()
+        view._kubernetes_paths = ((path, kubernetes_path), *self._kubernetes_paths)
+        return view
+
+    def with_kubernetes_reason(self, reason: str) -> "Findings":
+        """Returns a view for violations that Kubernetes reports with another reason."""
+        view = self._view()
+        view._kubernetes_reason = reason
+        return view
+
+    def _add(self, path: str, reason: str, detail: str) -> None:
+        violation = self._violation_class(path, _message(reason, detail), reason)
+        for own_path, kubernetes_path in self._kubernetes_paths:
+            if path.startswith(own_path):
+                path = kubernetes_path + path.removeprefix(own_path)
+        reason = self._kubernetes_reason or reason
+        if path != violation.path or reason != violation.reason:
+            violation = with_kubernetes_version(violation, Violation(path, _message(reason, detail), reason))
+        self._append(violation)
+
+    def _append(self, violation: Violation) -> None:
         if len(self.violations) < VIOLATIONS_MAX:
-            self.violations.append(self._violation(path, message, reason))
-        elif self._violation is Violation and self.violations[-1].lenient:
-            # Lenient violations must not crowd out every one that refuses the write.
-            self.violations[-1] = Violation(path, message, reason)
+            self.violations.append(violation)
+        elif not violation.lenient and self.violations[-1].lenient:
+            # A list full of lenient violations must not hide one that rejects the write.
+            self.violations[-1] = violation
 
     def extend(self, path: str, violations: Iterable[Violation]) -> None:
-        """Adds violations whose paths start below `path`."""
-        for inner, message, reason in violations:
-            self._add(f"{path}.{inner}" if path else inner, message, reason)
+        """Adds violations whose paths are relative to `path`. Do not call it on a view."""
+        for violation in violations:
+            self._append(with_path_prefix(f"{path}." if path else "", violation))
 
     def required(self, path: str, detail: str = "") -> None:
-        """A required field is missing."""
-        message = f"Required value: {detail}" if detail else "Required value"
-        self._add(path, message, "FieldValueRequired")
+        """Reports that a required field is missing."""
+        self._add(path, REQUIRED, detail)
 
-    def invalid(self, path: str, value: Any, detail: str) -> None:
-        """A value breaks a rule. detail: which."""
-        self._add(path, f"Invalid value: {shown(value)}: {detail}", "FieldValueInvalid")
+    def invalid(self, path: str, value: object, detail: str) -> None:
+        """Reports that a value breaks the rule that `detail` states."""
+        self._add(path, INVALID, f"{shown(value)}: {detail}")
 
-    def immutable(self, path: str, value: Any) -> None:
-        """A field has changed that cannot change."""
+    def immutable(self, path: str, value: object) -> None:
+        """Reports that an update changes an immutable field."""
         self.invalid(path, value, "field is immutable")
 
     def not_supported(self, path: str, value: str, supported: Iterable[str]) -> None:
-        """A value is not one of the supported ones."""
-        known = ", ".join(shown(word) for word in supported)
-        message = f"Unsupported value: {shown(value)}: supported values: {known}"
-        self._add(path, message, "FieldValueNotSupported")
+        """Reports that a value is not among the supported ones."""
+        listed = ", ".join(shown(word) for word in supported)
+        self._add(path, "FieldValueNotSupported", f"{shown(value)}: supported values: {listed}")
 
-    def duplicate(self, path: str, value: Any) -> None:
-        """A value occurs twice."""
-        self._add(path, f"Duplicate value: {shown(value)}", "FieldValueDuplicate")
+    def duplicate(self, path: str, value: object) -> None:
+        """Reports that a value occurs twice."""
+        self._add(path, "FieldValueDuplicate", shown(value))
 
     def forbidden(self, path: str, detail: str) -> None:
-        """A field cannot be set or changed here."""
-        self._add(path, f"Forbidden: {detail}", "FieldValueForbidden")
+        """Reports that a field may not be set or changed."""
+        self._add(path, "FieldValueForbidden", detail)
 
     def not_found(self, path: str, value: str) -> None:
-        """A reference names something that is not in the object."""
-        self._add(path, f"Not found: {shown(value)}", "FieldValueNotFound")
+        """Reports a reference to something that the object does not have, such as a volume."""
+        self._add(path, "FieldValueNotFound", shown(value))
 
     def too_long(self, path: str, limit_bytes: int) -> None:
-        """A field has too many bytes."""
-        self._add(path, f"Too long: may not be more than {limit_bytes} bytes", "FieldValueTooLong")
+        """Reports that a field has too many bytes."""
+        self._add(path, "FieldValueTooLong", f"may not be more than {limit_bytes} bytes")
 
     def too_many(self, path: str, count: int, limit: int) -> None:
-        """A list has too many items."""
-        self._add(path, f"Too many: {count}: must have at most {limit} items", "FieldValueTooMany")
+        """Reports that a list has too many items."""
+        self._add(path, "FieldValueTooMany", f"{count}: must have at most {limit} items")
 
     def check(self, path: str, value: str, check: Check, prefix: str = "") -> bool:
-        """Runs a check on a text. Returns whether the text passes."""
+        """Runs a syntax check, and returns whether the value passes. `prefix` precedes the error message."""
         problem = check(value)
         if problem is not None:
             self.invalid(path, value, prefix + problem)
         return problem is None
 
     def check_required(self, path: str, value: str, check: Check, detail: str = "") -> bool:
-        """Runs a check on a required text."""
+        """Like `check`, but reports an empty value as missing, with `detail` as the explanation."""
         if value:
             return self.check(path, value, check)
         self.required(path, detail)
         return False
 
     def one_of(self, path: str, value: str, supported: Iterable[str], *, optional: bool = True) -> bool:
-        """Checks that a value is supported. optional: "" passes."""
+        """Checks that a value is supported, and returns whether it is. If `optional`, "" also passes."""
         supported = tuple(supported)
         if value in supported or (optional and not value):
             return True
@@ -134,51 +201,60 @@ class Findings:
             self.required(path, "supported values: " + ", ".join(shown(word) for word in supported))
         return False
 
-    def choice(self, path: str, holder: Any, field: str, supported: Iterable[str]) -> None:
-        """Checks that an optional field of `holder`, which is at `path`, is absent or supported.
+    def choice(self, path: str, message: Message, field: str, supported: Iterable[str]) -> None:
+        """Checks that an optional field of the message at `path` is unset, or has a supported value.
 
-        A field that is set to "" is not absent to Kubernetes, but was to 0.4.0.
+        The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
         """
-        if holder.HasField(field) and (value := getattr(holder, field)) not in supported:
+        if not message.HasField(field):
+            return
+        value = getattr(message, field)
+        if value not in supported:
             (self if value else self.lenient).not_supported(f"{path}.{field}".lstrip("."), value, supported)
 
-    def optional(self, path: str, holder: Any, field: str, check: Check) -> None:
-        """Runs a check on an optional field of `holder`, if it is set. It takes "" as `choice` does."""
-        if holder.HasField(field):
-            value = getattr(holder, field)
+    def optional(self, path: str, message: Message, field: str, check: Check) -> None:
+        """Runs a syntax check on an optional field of the message at `path`, if the field is set.
+
+        The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
+        """
+        if message.HasField(field):
+            value = getattr(message, field)
             (self if value else self.lenient).check(f"{path}.{field}".lstrip("."), value, check)
 
-    def not_blank(self, path: str, holder: Any, field: str) -> None:
-        """Checks that a field with a default is not set to "", to which Kubernetes gives no default."""
-        if holder.HasField(field) and not getattr(holder, field):
-            message = 'Unsupported value: "": leave the field out for its default'
-            self._add(f"{path}.{field}".lstrip("."), message, "FieldValueNotSupported")
+    def not_blank(self, path: str, message: Message, field: str) -> None:
+        """Checks that a field of the message at `path` is not an explicit "".
 
-    def needs(self, path: str, holder: Any, *fields: str) -> None:
-        """Checks that none of these fields of `holder` is empty."""
+        This is for fields that Kubernetes defaults only when they are unset.
+        """
+        if message.HasField(field) and not getattr(message, field):
+            detail = '"": leave the field out for its default'
+            self._add(f"{path}.{field}".lstrip("."), "FieldValueNotSupported", detail)
+
+    def needs(self, path: str, message: Message, *fields: str) -> None:
+        """Checks that none of these fields of the message at `path` is empty."""
         for field in fields:
-            if not getattr(holder, field):
+            if not getattr(message, field):
                 self.required(f"{path}.{field}")
 
-    def between(self, path: str, value: int, least: int, most: int) -> None:
-        """Checks both bounds."""
-        if not least <= value <= most:
-            self.invalid(path, value, f"must be between {least} and {most}, inclusive")
+    def between(self, path: str, value: int, minimum: int, maximum: int) -> None:
+        """Checks that a number is within two inclusive bounds."""
+        if not minimum <= value <= maximum:
+            self.invalid(path, value, f"must be between {minimum} and {maximum}, inclusive")
 
     def at_most(self, path: str, count: int, limit: int) -> None:
-        """Checks the length of a list."""
+        """Checks that a list with `count` items has no more than `limit`."""
         if count > limit:
             self.too_many(path, count, limit)
 
-    def at_least(self, path: str, value: int, least: int) -> bool:
-        """Checks a lower bound."""
-        if value >= least:
+    def at_least(self, path: str, value: int, minimum: int) -> bool:
+        """Checks an inclusive lower bound, and returns whether the value meets it."""
+        if value >= minimum:
             return True
-        self.invalid(path, value, f"must be greater than or equal to {least}")
+        self.invalid(path, value, f"must be greater than or equal to {minimum}")
         return False
 
     def quantity(self, path: str, text: str) -> Quantity | None:
-        """Parses an amount that may not be negative, None if it is invalid."""
+        """Parses a non-negative quantity. If it is invalid, reports that and returns None."""
         try:
             amount = parse_quantity(text)
         except ValueError as problem:

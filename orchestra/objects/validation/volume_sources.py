@@ -64,11 +64,14 @@ def validate_source(found: Findings, holder: Any, path: str, *, has_run: bool) -
         found.forbidden(f"{path}.{name}", f"may not specify more than 1 volume type ({given[0][0]} is set)")
     for name, source in given:
         item_path = f"{path}.{name}"
-        found.needs(item_path, source, *_NEEDED.get(name, ()))
+        source_errors = found
+        if name == "gcePersistentDisk":
+            source_errors = found.with_kubernetes_path(item_path, f"{path}.persistentDisk")
+        source_errors.needs(item_path, source, *_NEEDED.get(name, ()))
         if name in ("hostPath", "local"):
-            found.check(f"{item_path}.path", source.path, names.no_backsteps)
+            source_errors.check(f"{item_path}.path", source.path, names.no_backsteps)
         elif name in _ALSO_NEEDED or name in _DETAILS:
-            judged = found.lenient if has_run or name == "nfs" else found
+            judged = source_errors.lenient if has_run or name == "nfs" else source_errors
             judged.needs(item_path, source, *_ALSO_NEEDED.get(name, ()))
             if name in _DETAILS:
                 _DETAILS[name](judged, source, item_path)

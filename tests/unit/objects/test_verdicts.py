@@ -66,8 +66,8 @@ def updated(new: Any, old: Any) -> Any:
     return prepare_update(with_defaults(new), old, subresource="", now_ns=0)
 
 
-def causes(kind: str, found: list[Violation]) -> list[tuple[str, str]]:
-    shown = (as_in_kubernetes(kind, each) for each in found)
+def causes(found: list[Violation]) -> list[tuple[str, str]]:
+    shown = (as_in_kubernetes(each) for each in found)
     return [(each.path, each.reason.removeprefix("FieldValue")) for each in shown]
 
 
@@ -132,8 +132,38 @@ RAN = [
 @pytest.mark.parametrize(("kind", "change", "path", "reason"), NEVER_RAN + RAN)
 def test_a_mistake_is_lenient_only_if_it_has_run(kind: str, change: str, path: str, reason: str) -> None:
     found = validate_written(written(kind, change), None) + validate_create(stored(kind, change))
-    assert causes(kind, found) == [(path, reason)]
+    assert causes(found) == [(path, reason)]
     assert found[0].lenient == ((kind, change, path, reason) in RAN)
+
+
+@pytest.mark.parametrize(
+    ("kind", "change", "own_path", "kubernetes_path", "reason"),
+    [
+        ("Pod", "metadata: {annotations: {_: a}}", "metadata.annotations[_]", "metadata.annotations", INVALID),
+        ("Pod", "metadata: {finalizers: [a.b/_]}", "metadata.finalizers[0]", "metadata.finalizers", INVALID),
+        ("Pod", "metadata: {ownerReferences: [{apiVersion: v1, kind: A, name: a}]}", "metadata.ownerReferences[0].uid", "metadata.ownerReferences.uid", INVALID),
+        (*container("image: ''"), f"{C}.command", f"{C}.image", REQUIRED),
+        (*container("envFrom: [{}]"), f"{C}.envFrom[0]", f"{C}.envFrom", INVALID),
+        (*pod("tolerations: [{operator: Exists, value: a}]"), "spec.tolerations[0].value", "spec.tolerations[0].operator", INVALID),
+        (*pod("volumes: [{name: v, gcePersistentDisk: {}}]"), "spec.volumes[0].gcePersistentDisk.pdName", "spec.volumes[0].persistentDisk.pdName", REQUIRED),
+        (*pod("volumes: [{name: v, downwardAPI: {items: [{path: a, fieldRef: {fieldPath: x}}]}}]"), "spec.volumes[0].downwardAPI.items[0].fieldRef.fieldPath", "spec.volumes[0].downwardAPI.fieldRef.fieldPath", INVALID),
+        ("Deployment", "spec: {template: {metadata: {labels: {c: _}}}}", "spec.template.metadata.labels[c]", "spec.template.labels", INVALID),
+        ("Deployment", "spec: {template: {metadata: {annotations: {_: a}}}}", "spec.template.metadata.annotations[_]", "spec.template.annotations", INVALID),
+        ("Deployment", "spec: {strategy: {type: Any}}", "spec.strategy.type", "spec.strategy", UNKNOWN),
+        ("StatefulSet", "spec: {updateStrategy: {type: Any}}", "spec.updateStrategy.type", "spec.updateStrategy", INVALID),
+        ("Service", "spec: {clusterIP: x}", "spec.clusterIP", "spec.clusterIPs[0]", INVALID),
+        ("Node", "spec: {taints: [{key: a}]}", "spec.taints[0].effect", "metadata.taints[0].effect", REQUIRED),
+        ("ResourceQuota", "spec: {scopes: [Any]}", "spec.scopes[0]", "spec.scopes", INVALID),
+        # A user's text, which the message quotes, has no influence on the path.
+        ("Pod", "metadata: {annotations: {controller.kubernetes.io/pod-deletion-cost: name part}}", *["metadata.annotations[controller.kubernetes.io/pod-deletion-cost]"] * 2, INVALID),
+    ],
+)  # fmt: skip
+def test_a_violation_has_both_paths(
+    kind: str, change: str, own_path: str, kubernetes_path: str, reason: str
+) -> None:
+    violations = validate_create(stored(kind, change))
+    assert [path for path, _, _ in violations] == [own_path]
+    assert causes(violations) == [(kubernetes_path, reason)]
 
 
 @pytest.mark.parametrize(("kind", "change"), [row[:2] for row in NEVER_RAN + RAN])
@@ -224,7 +254,7 @@ TERM = "{matchExpressions: [{key: a, operator: Exists}%s]}"
 def test_only_a_gated_pod_narrows_its_nodes(before: str, after: str, path: str) -> None:
     old = stored(*pod(before))
     found = validate_update(updated(written(*pod(after)), old), old)
-    assert "".join(cause for cause, _ in causes("Pod", found)) == path
+    assert "".join(cause for cause, _ in causes(found)) == path
 
 
 @pytest.mark.parametrize(

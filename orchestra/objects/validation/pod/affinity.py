@@ -86,7 +86,10 @@ def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
     validate_label_selector(found, term.labelSelector, f"{path}.labelSelector")
     validate_label_selector(found, term.namespaceSelector, f"{path}.namespaceSelector")
     for index, namespace in enumerate(term.namespaces):
-        found.check(f"{path}.namespaces[{index}]", namespace, names.dns_label)
+        namespace_path = f"{path}.namespaces[{index}]"
+        found.with_kubernetes_path(namespace_path, f"{path}.namespace").check(
+            namespace_path, namespace, names.dns_label
+        )
     _label_keys(found.lenient, term, path, "matchLabelKeys")
     _label_keys(found.lenient, term, path, "mismatchLabelKeys")
     opposed = set(term.mismatchLabelKeys)
@@ -130,7 +133,10 @@ def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) 
         _label_keys(found.lenient, constraint, item_path, "matchLabelKeys")
         key = (constraint.topologyKey, constraint.whenUnsatisfiable)
         if key in seen:
-            found.duplicate(item_path, f"{{{key[0]}, {key[1]}}}")
+            kubernetes_path = item_path + ".{topologyKey, whenUnsatisfiable}"
+            found.with_kubernetes_path(item_path, kubernetes_path).duplicate(
+                item_path, f"{{{key[0]}, {key[1]}}}"
+            )
         seen.add(key)
         if constraint.HasField("minDomains"):
             if constraint.minDomains <= 0:

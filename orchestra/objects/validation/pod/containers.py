@@ -61,20 +61,21 @@ def _resize_policy(found: Findings, container: core.Container, path: str) -> Non
     seen = set[str]()
     for index, policy in enumerate(container.resizePolicy):
         item_path = f"{path}[{index}]"
-        if found.one_of(f"{item_path}.resourceName", policy.resourceName, ("cpu", "memory"), optional=False):
-            found.unique(f"{item_path}.resourceName", policy.resourceName, seen)
-        found.one_of(
-            f"{item_path}.restartPolicy",
-            policy.restartPolicy,
-            ("NotRequired", "RestartContainer"),
-            optional=False,
+        name_path = f"{item_path}.resourceName"
+        if found.with_kubernetes_path(name_path, path).one_of(
+            name_path, policy.resourceName, ("cpu", "memory"), optional=False
+        ):
+            found.with_kubernetes_path(name_path, item_path).unique(name_path, policy.resourceName, seen)
+        policy_path = f"{item_path}.restartPolicy"
+        found.with_kubernetes_path(policy_path, path).one_of(
+            policy_path, policy.restartPolicy, ("NotRequired", "RestartContainer"), optional=False
         )
 
 
 def _program(found: Findings, container: core.Container, path: str) -> None:
     found.check_required(f"{path}.name", container.name, names.dns_label)
     if not container.image and not container.command:
-        found.required(
+        found.with_kubernetes_path(f"{path}.command", f"{path}.image").required(
             f"{path}.command",
             "a container without an image runs its command from the node's own file system: "
             "set command (or image)",
@@ -116,18 +117,20 @@ def _mounts(found: Findings, container: core.Container, path: str, volumes: Mapp
         elif mount.mountPath in seen:
             found.invalid(f"{item_path}.mountPath", mount.mountPath, "must be unique")
         seen.add(mount.mountPath)
-        for field, inner in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
-            if inner:
-                found.check(f"{item_path}.{field}", inner, names.local_path)
+        # For most of the remaining rules, Kubernetes leaves the index out of the path.
+        without_index = found.with_kubernetes_path(item_path, f"{path}.volumeMounts")
+        for field, sub_path in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
+            if sub_path:
+                without_index.check(f"{item_path}.{field}", sub_path, names.local_path)
         if mount.subPath and mount.subPathExpr:
             why = "subPathExpr and subPath are mutually exclusive"
             found.invalid(f"{item_path}.subPathExpr", mount.subPathExpr, why)
-        found.choice(item_path, mount, "mountPropagation", _PROPAGATIONS)
+        without_index.choice(item_path, mount, "mountPropagation", _PROPAGATIONS)
         if mount.mountPropagation == "Bidirectional" and not container.securityContext.privileged:
             why = "Bidirectional mount propagation is available only to privileged containers"
-            found.forbidden(f"{item_path}.mountPropagation", why)
+            without_index.forbidden(f"{item_path}.mountPropagation", why)
         if mount.HasField("recursiveReadOnly"):
-            _recursion(found.lenient, mount, item_path)
+            _recursion(without_index.lenient, mount, item_path)
 
 
 def _recursion(found: Findings, mount: core.VolumeMount, path: str) -> None:

@@ -6,7 +6,7 @@ Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFie
 import re
 
 from orchestra.objects import names
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import INVALID, Findings
 from orchestra.pb import core
 
 FIELDS = (
@@ -47,7 +47,9 @@ def validate_field(
         return
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
-    (found.lenient if field in FIELDS else found).one_of(item_path, field, FILE_FIELDS if in_file else FIELDS)
+    # 0.4.0 also accepted the fields of variables in files.
+    field_errors = found.lenient if field in FIELDS else found
+    field_errors.with_kubernetes_reason(INVALID).one_of(item_path, field, FILE_FIELDS if in_file else FIELDS)
 
 
 def validate_resource(found: Findings, selector: core.ResourceFieldSelector, path: str) -> None:

@@ -27,7 +27,9 @@ def validate_environment(
     for index, source in enumerate(container.envFrom):
         item_path = f"{path}.envFrom[{index}]"
         if source.HasField("configMapRef") == source.HasField("secretRef"):
-            found.invalid(item_path, "", "must specify one of: `configMapRef` or `secretRef`")
+            found.with_kubernetes_path(item_path, f"{path}.envFrom").invalid(
+                item_path, "", "must specify one of: `configMapRef` or `secretRef`"
+            )
         if source.prefix:
             found.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
         for field, value in source.ListFields():

@@ -24,7 +24,10 @@ def validate_system(found: Findings, spec: core.PodSpec, path: str) -> None:
     """Checks spec.os, and that the pod has no settings of the other system."""
     system = spec.os.name
     if spec.HasField("os"):
-        found.one_of(f"{path}.os.name", system, ("linux", "windows"), optional=False)
+        name_path = f"{path}.os.name"
+        # Kubernetes reports a missing name at `os.name`, but an unsupported one at `os`.
+        name_errors = found.with_kubernetes_path(name_path, f"{path}.os") if system else found
+        name_errors.one_of(name_path, system, ("linux", "windows"), optional=False)
     for at, context in _contexts(spec, path):
         if context.HasField("windowsOptions"):
             _options(found, context.windowsOptions, f"{at}.windowsOptions")

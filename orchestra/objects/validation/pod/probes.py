@@ -69,10 +69,12 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, gr
         if "tcpSocket" in handlers:
             validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
-            found.at_least(f"{item_path}.sleep.seconds", handler.sleep.seconds, 0)
+            seconds_path = f"{item_path}.sleep.seconds"
+            at_sleep = found.with_kubernetes_path(seconds_path, f"{item_path}.sleep")
+            at_sleep.at_least(seconds_path, handler.sleep.seconds, 0)
             if handler.sleep.seconds > grace_seconds:
                 why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
-                found.lenient.invalid(f"{item_path}.sleep.seconds", handler.sleep.seconds, why)
+                at_sleep.lenient.invalid(seconds_path, handler.sleep.seconds, why)
 
 
 def _one_handler(found: Findings, handlers: list[str], path: str, known: str) -> None:
@@ -95,5 +97,6 @@ def _http(found: Findings, action: core.HTTPGetAction, given: bool, path: str) -
     validate_port_reference(found, action.port, f"{path}.httpGet.port")
     found.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
     for index, header in enumerate(action.httpHeaders):
-        judged = found.lenient if header.name else found
-        judged.check(f"{path}.httpGet.httpHeaders[{index}].name", header.name, names.header_name)
+        name_path = f"{path}.httpGet.httpHeaders[{index}].name"
+        at_list = found.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
+        (at_list.lenient if header.name else at_list).check(name_path, header.name, names.header_name)

@@ -27,13 +27,14 @@ def validate_resources(found: Findings, resources: core.ResourceRequirements, pa
         if name in limits and asked > limits[name]:
             limit = resources.limits[name].string
             why = f"must be less than or equal to {name} limit of {limit}: lower the request, or remove it"
-            found.invalid(item_path, text, why)
+            found.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
         elif may_overcommit(name):
             continue
         elif name not in resources.limits:
             found.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
         elif name in limits and asked != limits[name]:
-            found.lenient.invalid(item_path, text, f"must be equal to {name} limit of {limits[name]}")
+            why = f"must be equal to {name} limit of {limits[name]}"
+            found.lenient.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
     used = {*requests, *limits}
     if any(name.startswith(HUGE_PAGES) for name in used) and used.isdisjoint(("cpu", "memory")):
         found.lenient.forbidden(path, "HugePages require cpu or memory")

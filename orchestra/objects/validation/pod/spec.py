@@ -62,10 +62,13 @@ def _validate_runnable(found: Findings, spec: core.PodSpec) -> None:
 
 def validate_pod_template(found: Findings, template: core.PodTemplateSpec, path: str) -> None:
     """Checks a pod template."""
-    validate_labels(found, template.metadata.labels, f"{path}.metadata.labels")
-    validate_annotations(found, template.metadata.annotations, f"{path}.metadata.annotations")
+    # Kubernetes leaves `metadata` out of the paths of a template's labels and annotations.
+    validate_labels(found, template.metadata.labels, f"{path}.metadata.labels", f"{path}.labels")
     if annotations := template.metadata.annotations:
-        validate_pod_annotations(found.lenient, annotations, template.spec, f"{path}.metadata.annotations")
+        annotations_path = f"{path}.metadata.annotations"
+        annotation_errors = found.with_kubernetes_path(annotations_path, f"{path}.annotations")
+        validate_annotations(annotation_errors, annotations, annotations_path)
+        validate_pod_annotations(annotation_errors.lenient, annotations, template.spec, annotations_path)
     validate_pod_spec(found, template.spec, f"{path}.spec")
     if template.spec.ephemeralContainers:
         found.forbidden(
@@ -105,9 +108,11 @@ def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
         found.check(f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name)
     seen = set[str]()
     for index, scheduling_gate in enumerate(spec.schedulingGates):
-        item_path = f"{path}.schedulingGates[{index}].name"
-        if found.check(item_path, scheduling_gate.name, names.qualified_name):
-            found.unique(item_path, scheduling_gate.name, seen)
+        gate_path = f"{path}.schedulingGates[{index}]"
+        name_path = f"{gate_path}.name"
+        at_gate = found.with_kubernetes_path(name_path, gate_path)
+        if at_gate.check(name_path, scheduling_gate.name, names.qualified_name):
+            at_gate.unique(name_path, scheduling_gate.name, seen)
 
 
 def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
@@ -123,9 +128,10 @@ def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping
             if spec.restartPolicy == "Never":
                 for number, policy in enumerate(container.resizePolicy):
                     if policy.restartPolicy == "RestartContainer" and not container.restartPolicy:
-                        where = f"{item_path}.resizePolicy[{number}].restartPolicy"
+                        policy_path = f"{item_path}.resizePolicy[{number}].restartPolicy"
+                        at_list = found.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
                         detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
-                        found.invalid(where, policy.restartPolicy, detail)
+                        at_list.invalid(policy_path, policy.restartPolicy, detail)
     taken = set[tuple[int, str, str]]()
     for index, container in enumerate(spec.containers):
         for number, port in enumerate(container.ports):
@@ -207,13 +213,14 @@ def validate_tolerations(found: Findings, spec: core.PodSpec | node.Scheduling, 
             )
         found.one_of(f"{item_path}.operator", toleration.operator, _TOLERATION_OPERATORS)
         found.one_of(f"{item_path}.effect", toleration.effect, TAINT_EFFECTS)
-        if toleration.operator == "Exists":
-            if toleration.value:
-                found.invalid(
-                    f"{item_path}.value", toleration.value, "value must be empty when `operator` is 'Exists'"
-                )
-        else:
-            found.check(f"{item_path}.value", toleration.value, names.label_value)
+        value_path = f"{item_path}.value"
+        at_operator = found.with_kubernetes_path(value_path, f"{item_path}.operator")
+        if toleration.operator != "Exists":
+            at_operator.check(value_path, toleration.value, names.label_value)
+        elif toleration.value:
+            at_operator.invalid(
+                value_path, toleration.value, "value must be empty when `operator` is 'Exists'"
+            )
         if toleration.HasField("tolerationSeconds") and toleration.effect != "NoExecute":
             found.invalid(
                 f"{item_path}.effect",

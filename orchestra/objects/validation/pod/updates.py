@@ -34,7 +34,7 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
         found.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
-        found.lenient.forbidden("spec.nodeName", f"pod updates may not change fields other than {_MUTABLE}")
+        _forbid_change(found.lenient, "spec.nodeName")
     _carry(reverted, old.spec, "nodeName")
     _deadline(found, new.spec, old.spec)
     _carry(reverted, old.spec, "activeDeadlineSeconds")
@@ -56,7 +56,12 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     if reverted == old.spec:
         return
     for path in changed_paths(to_json(reverted), to_json(old.spec), "spec")[:_PATHS_MAX]:
-        found.forbidden(path, f"pod updates may not change fields other than {_MUTABLE}")
+        _forbid_change(found, path)
+
+
+def _forbid_change(found: Findings, path: str) -> None:
+    why = f"pod updates may not change fields other than {_MUTABLE}"
+    found.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 
 def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:

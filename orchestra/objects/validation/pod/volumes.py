@@ -102,18 +102,22 @@ def _keys(found: Findings, items: Iterable[core.KeyToPath], path: str) -> None:
 def _pod_fields(found: Findings, items: Iterable[core.DownwardAPIVolumeFile], path: str) -> None:
     for index, file in enumerate(items):
         item_path = f"{path}.items[{index}]"
-        _inner_path(found, file.path, f"{item_path}.path")
-        _mode(found, file.mode, f"{item_path}.mode")
-        if not file.HasField("fieldRef") and not file.HasField("resourceFieldRef"):
-            found.required(item_path, "one of fieldRef and resourceFieldRef is required")
-        elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
-            found.invalid(item_path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
-        elif file.HasField("fieldRef"):
-            validate_field(found, file.fieldRef, f"{item_path}.fieldRef", in_file=True)
-        else:
-            if not file.resourceFieldRef.containerName:
-                found.required(f"{item_path}.resourceFieldRef.containerName")
-            validate_resource(found, file.resourceFieldRef, f"{item_path}.resourceFieldRef")
+        _downward_api_file(found.with_kubernetes_path(item_path, path), file, item_path)
+
+
+def _downward_api_file(found: Findings, file: core.DownwardAPIVolumeFile, path: str) -> None:
+    _inner_path(found, file.path, f"{path}.path")
+    _mode(found, file.mode, f"{path}.mode")
+    if not file.HasField("fieldRef") and not file.HasField("resourceFieldRef"):
+        found.required(path, "one of fieldRef and resourceFieldRef is required")
+    elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
+        found.invalid(path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
+    elif file.HasField("fieldRef"):
+        validate_field(found, file.fieldRef, f"{path}.fieldRef", in_file=True)
+    else:
+        if not file.resourceFieldRef.containerName:
+            found.required(f"{path}.resourceFieldRef.containerName")
+        validate_resource(found, file.resourceFieldRef, f"{path}.resourceFieldRef")
 
 
 def _projected(found: Findings, source: core.ProjectedVolumeSource, path: str) -> None:
@@ -140,13 +144,15 @@ def _projected(found: Findings, source: core.ProjectedVolumeSource, path: str) -
         if part.HasField("serviceAccountToken"):
             token = part.serviceAccountToken
             at = f"{item_path}.serviceAccountToken"
-            _inner_path(found, token.path, f"{at}.path")
+            _inner_path(found.with_kubernetes_path(at, path), token.path, f"{at}.path")
             if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
                 why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"
                 found.lenient.invalid(f"{at}.expirationSeconds", token.expirationSeconds, why)
         for wanted in files:
             if wanted in seen:
-                found.invalid(item_path, wanted, "conflicting duplicate paths")
+                found.with_kubernetes_path(item_path, path).invalid(
+                    item_path, wanted, "conflicting duplicate paths"
+                )
             seen.add(wanted)
 
 

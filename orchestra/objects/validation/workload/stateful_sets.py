@@ -4,7 +4,7 @@ from orchestra.objects import intstr, names
 from orchestra.objects.copying import copy_field
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.validation.storage import validate_claim_spec
-from orchestra.objects.validation.violations import Findings
+from orchestra.objects.validation.violations import INVALID, Findings
 from orchestra.objects.validation.workload.replicated import validate_replicas, validate_template_and_selector
 from orchestra.objects.workloads.stateful_sets import add_claims
 from orchestra.pb import apps
@@ -16,10 +16,14 @@ def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
     _templates(found, spec)
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
-    found.one_of(path, fencing, ("true", PINNED, "false"), optional=False)
+    found.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
+        path, fencing, ("true", PINNED, "false"), optional=False
+    )
     validate_replicas(found, spec)
     found.at_least("spec.ordinals.start", spec.ordinals.start, 0)
-    found.one_of("spec.podManagementPolicy", spec.podManagementPolicy, ("OrderedReady", "Parallel"))
+    found.with_kubernetes_reason(INVALID).one_of(
+        "spec.podManagementPolicy", spec.podManagementPolicy, ("OrderedReady", "Parallel")
+    )
     if spec.serviceName:
         found.check("spec.serviceName", spec.serviceName, names.dns_label)
     for when in ("whenDeleted", "whenScaled"):
@@ -44,12 +48,15 @@ def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
 
 
 def _update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) -> None:
-    found.one_of("spec.updateStrategy.type", strategy.type, ("RollingUpdate", "OnDelete"))
+    as_invalid = found.with_kubernetes_reason(INVALID)
+    as_invalid.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
+        "spec.updateStrategy.type", strategy.type, ("RollingUpdate", "OnDelete")
+    )
     if not strategy.HasField("rollingUpdate"):
         return
     path = "spec.updateStrategy.rollingUpdate"
     if strategy.type != "RollingUpdate":
-        found.forbidden(path, "only allowed when `type` is 'RollingUpdate'")
+        as_invalid.forbidden(path, "only allowed when `type` is 'RollingUpdate'")
         return
     found.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
     share = strategy.rollingUpdate.maxUnavailable

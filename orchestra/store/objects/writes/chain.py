@@ -302,9 +302,7 @@ def _validate(request: Write) -> None:
         if how.strict:
             # The violations of a custom kind's schema are Kubernetes' already.
             ours = "" if request.kind.is_built_in else "metadata"
-            worded = (
-                as_in_kubernetes(kind, each) if each.path.startswith(ours) else each for each in refusing
-            )
+            worded = (as_in_kubernetes(each) if each.path.startswith(ours) else each for each in refusing)
             path_of = strategy_of(request.kind).kubernetes_path(request.obj)
             refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)

@@ -68,7 +68,7 @@ class Write(Request[ObjectT_co]):
         self._drop_misplaced_namespace()
         for each in () if self.subresource else validate_written(self.obj, self.old):
             if self.how.strict:
-                raise invalid(self.kind.kind, self.name, [as_in_kubernetes(self.kind.kind, each)])
+                raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
             self.how.warn(str(each))
         set_defaults(self.obj)
         if self.how.strict and (warning := strict.drop_repeated_owners(self.obj.metadata)):
