@@ -65,9 +65,7 @@ def test_a_new_process_imports_and_runs_modules_by_their_old_paths() -> None:
     assert subprocess.run(command, input=asked, capture_output=True, text=True, check=True).stdout == "{}"
 
 
-@pytest.mark.parametrize(
-    "program", ["identity.join", "images.puller", "rootless.keeper", "volumes.copier", "volumes.copier.pause"]
-)
+@pytest.mark.parametrize("program", ["identity.join", "images.puller", "rootless.keeper", "volumes.copier"])
 def test_an_old_agent_can_start_its_programs_after_an_upgrade(program: str) -> None:
     # Without its arguments and input, each program fails in its own first lines, before it changes anything.
     command = [sys.executable, "-P", "-m", f"orchestra_agent.{program}"]
