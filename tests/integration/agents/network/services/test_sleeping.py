@@ -19,7 +19,7 @@ from orchestra_agent.network.scale_to_zero.held_connections import HELD_PER_SERV
 from orchestra_agent.network.scale_to_zero.waker import Sleepers
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Place
 from orchestra_agent.network.userspace_proxy.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
-from tests.integration.agents.services.test_fallback import HOST, Node, ask, program
+from tests.integration.agents.network.services.test_fallback import HOST, Node, ask, program
 from tests.waiting import until
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra_agent.network.dns.cache import SIZE_MAX, Cache
 from orchestra_agent.network.dns.messages import Question, decode
-from tests.integration.agents.dns.stage import FIRST, SECOND, bound, query_for, short, staged
+from tests.integration.agents.network.dns.stage import FIRST, SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import OWN, WEB, reply_with
 from tests.waiting import until
 

@@ -6,7 +6,7 @@ import dns.flags
 import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
-from tests.integration.agents.dns.stage import query_for, short, staged
+from tests.integration.agents.network.dns.stage import query_for, short, staged
 from tests.unit.agents.network.dns.samples import OWN, WEB, alias, endpoint, service, slice_of
 from tests.waiting import until
 

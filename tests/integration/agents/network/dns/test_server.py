@@ -11,7 +11,7 @@ import pytest
 
 from orchestra_agent.network.dns.responder import KEPT_BYTES
 from orchestra_agent.network.dns.tcp import framed
-from tests.integration.agents.dns.stage import SECOND, bound, query_for, short, staged
+from tests.integration.agents.network.dns.stage import SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import WEB, endpoint, slice_of
 
 BIG = "down.shop.svc.k.test"
