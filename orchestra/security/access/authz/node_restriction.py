@@ -1,8 +1,9 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
-`write_review.py` calls `refusal` for each write of a node, on every API, and `policy.py` calls `is_bound` for
-the node authorizer. The agent's session has its own checks in `control/agents`, and tokens have theirs in
-`api/requests/tokens.py`. An agent writes only through its session, so this module is loaded on demand.
+`admission/plugins.py` calls `refusal` for each write of a node, on every API, and `authorizer.py` calls
+`is_bound` for the node authorizer. The agent's session has its own checks in `control/agents`, and tokens
+have theirs in `api/requests/tokens.py`. An agent writes only through its session, so this module is loaded on
+demand.
 """
 
 from collections.abc import Callable, Mapping
