@@ -12,9 +12,15 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
 from orchestra.security.auth.flows.flow_schemas import Classes, FlowClass
-from orchestra.security.auth.flows.model import Flow, Ticket
-from orchestra.security.auth.flows.pacing import Pacing
-from orchestra.security.auth.flows.seats import IDLE_SECONDS, WAIT_SECONDS_MAX, Seats, refusal
+from orchestra.security.auth.flows.seats import (
+    IDLE_SECONDS,
+    WAIT_SECONDS_MAX,
+    Flow,
+    Pacing,
+    Seats,
+    Ticket,
+    refusal,
+)
 from orchestra.security.auth.model import Attributes, User
 from orchestra.store.informer import Informer
 

@@ -23,9 +23,9 @@ from orchestra.store.objects.admission.contract import weight_of
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.verbs import patching
 from orchestra.store.objects.verbs.writer import Writer, namespaced_name
+from orchestra.store.objects.writes.chain import WRITE_TRIES_AT_ONCE
 from orchestra.store.objects.writes.commit import modified
 from orchestra.store.objects.writes.operations import Create, Update
-from orchestra.store.objects.writes.retry import WRITE_TRIES_AT_ONCE
 
 Outcome = Literal["created", "configured", "unchanged"]
 

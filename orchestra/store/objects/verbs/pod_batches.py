@@ -17,9 +17,9 @@ from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Compare, KeyValue
 from orchestra.store.objects.reservations import NO_CLAIMS
+from orchestra.store.objects.writes.chain import Retrier
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
 from orchestra.store.objects.writes.operations import Create
-from orchestra.store.objects.writes.retry import Retrier
 
 
 @record

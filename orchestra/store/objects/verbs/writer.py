@@ -45,7 +45,7 @@ from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.reservations import Claims
 from orchestra.store.objects.verbs import deleting, patching
 from orchestra.store.objects.verbs.evicting import Evictor
-from orchestra.store.objects.writes.chain import Chain, Managers
+from orchestra.store.objects.writes.chain import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Chain, Managers, Retrier
 from orchestra.store.objects.writes.commit import Committer, modified
 from orchestra.store.objects.writes.operations import (
     Allocate,
@@ -53,7 +53,6 @@ from orchestra.store.objects.writes.operations import (
     Delete,
     Update,
 )
-from orchestra.store.objects.writes.retry import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 
 if TYPE_CHECKING:
     from orchestra.store.objects.custom.objects import CustomObjects
