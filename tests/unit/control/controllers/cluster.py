@@ -181,7 +181,7 @@ class World:
     def is_busy(self) -> bool:
         """Whether a controller has keys in its queue, in work or in back-off, or a pod has to be run."""
         queues = [controller.queue for controller in self.group.controllers]
-        return not self._queue.empty() or any(len(q) or q._working or q._failures for q in queues)
+        return not self._queue.empty() or any(len(q) or q._processing or q._failures for q in queues)
 
     async def settle(self, *, idle: bool = True) -> int:
         """Waits until nothing was written for 0.1 s and no controller is busy. Returns the store's revision.
