@@ -11,8 +11,7 @@ from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
-from orchestra.security.auth.flows.flow_schemas import Classes, FlowClass
-from orchestra.security.auth.flows.seats import (
+from orchestra.security.auth.flows.fair_queuing import (
     IDLE_SECONDS,
     WAIT_SECONDS_MAX,
     Flow,
@@ -21,6 +20,7 @@ from orchestra.security.auth.flows.seats import (
     Ticket,
     refusal,
 )
+from orchestra.security.auth.flows.flow_schemas import Classes, FlowClass
 from orchestra.security.auth.model import Attributes, User
 from orchestra.store.informer import Informer
 

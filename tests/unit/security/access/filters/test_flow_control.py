@@ -16,7 +16,7 @@ from orchestra.objects.kinds import FLOW_SCHEMA
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
 from orchestra.pb import flowcontrol
 from orchestra.security.access.filters import flow_control
-from orchestra.security.auth.flows.seats import LIGHT_SEATS
+from orchestra.security.auth.flows.fair_queuing import LIGHT_SEATS
 from orchestra.security.auth.model import UNSECURED, Attributes, User, node_user, service_account_user
 
 GET = Attributes("get", "", "pods", "default", "web")
