@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from scripts.virtual.image import bootstrap, cached, make_disk, run
 
@@ -94,7 +94,7 @@ def _make_initrd(root: Path, version: str, folder: Path, initrd: Path) -> None:
 
 def unpack_orchestra(folder: Path) -> None:
     """Puts this checkout and its libraries into a folder, as `orchestra fleet` would send them to that Debian."""
-    facts = Facts(
+    facts = MachineFacts(
         user_arch="aarch64", libc="glibc", libc_version=(2, 41), python="python3", python_version=(3, 13)
     )
     bundle = asyncio.run(Bundles(say=lambda text: print(f"vm: {text}", file=sys.stderr)).for_host(facts))

@@ -16,7 +16,7 @@ from orchestra.cli.why.problems import problem_findings
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
 from orchestra.hosts.doctor import edge
-from orchestra.hosts.doctor.facts import Offset
+from orchestra.hosts.doctor.facts import ClockOffset
 from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
 from orchestra.objects.findings.finding import Finding
@@ -59,7 +59,7 @@ class ClusterChecks:
         self.has_routes = False
         self.findings: list[Finding] = []
         self.skipped: list[str] = []
-        self.clock: Offset | None = None
+        self.clock: ClockOffset | None = None
 
     async def run(self) -> None:
         session = self._session
@@ -83,7 +83,7 @@ class ClusterChecks:
             return
         ahead = session.now_ns() / NS_PER_SECOND - time.time()
         blur = time.monotonic() - began + 1
-        self.clock = Offset(ahead - blur, ahead + blur)
+        self.clock = ClockOffset(ahead - blur, ahead + blur)
 
     async def _views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
         """Asks each master of a group how it sees the members."""
@@ -145,7 +145,7 @@ class ClusterChecks:
             address = addresses_of(served)[0]
             ports = [port_of(served, has_tls=each) for each in (False, True)]
             failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
-            self.findings += edge.reach_findings(dict(zip(ports, failures, strict=True)))
+            self.findings += edge.unreachable_port_findings(dict(zip(ports, failures, strict=True)))
 
     async def _ask(self, what: str, request: Awaitable[T]) -> T | None:
         try:

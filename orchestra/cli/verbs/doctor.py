@@ -11,10 +11,16 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cluster_checks import ClusterChecks
-from orchestra.hosts.doctor.clocks import apart
-from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose, route_findings, user_findings
+from orchestra.hosts.doctor.clocks import clock_skew_findings
+from orchestra.hosts.doctor.here import (
+    apply_fix,
+    local_facts,
+    local_purpose,
+    rootless_findings,
+    route_findings,
+)
 from orchestra.hosts.doctor.host import host_findings
-from orchestra.hosts.doctor.purpose import Purpose
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, worst_first
 
@@ -32,13 +38,13 @@ class _Report:
         return not any(each.is_fatal for each in (*self.machine, *self.cluster))
 
 
-def _machine(purpose: Purpose, cluster: ClusterChecks) -> list[Finding]:
-    facts = own_facts(purpose)
+def _machine(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
+    facts = local_facts(purpose)
     found = host_findings(facts, purpose)
-    found += user_findings(purpose)
+    found += rootless_findings(purpose)
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.clock is not None:
-        found += apart(facts, cluster.clock, "the master's", MASTER in purpose.roles)
+        found += clock_skew_findings(facts, cluster.clock, "the master's", MASTER in purpose.roles)
     return found
 
 
@@ -132,7 +138,7 @@ async def _doctor(session: Session) -> int:
 def _with_machine(session: Session, cluster: ClusterChecks) -> tuple[_Report, bool]:
     """Examines this machine, and mends it with --fix. Returns the report, and whether all fixes have run."""
     options = session.options
-    purpose, set_up = own_purpose()
+    purpose, set_up = local_purpose()
     # A machine that only calls a cluster elsewhere need not be fit to be part of it.
     default = () if session.settings.server_named else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default))

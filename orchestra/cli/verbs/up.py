@@ -72,13 +72,13 @@ def process(session: Session) -> int:
 
 def _install_nft(session: Session) -> None:
     """Installs nft if it is missing, as `fleet up --fix` does. Raises: OrchestraError."""
-    from orchestra.hosts.doctor.here import apply_fix, own_facts
-    from orchestra.hosts.doctor.host import missing_nft
-    from orchestra.hosts.doctor.purpose import Purpose
+    from orchestra.hosts.doctor.here import apply_fix, local_facts
+    from orchestra.hosts.doctor.host import missing_nft_findings
+    from orchestra.hosts.doctor.purpose import MachinePurpose
 
     if os.geteuid():
         raise UsageError("only root can install packages: run this as root, or without --fix")
-    for finding in missing_nft(own_facts(Purpose())):
+    for finding in missing_nft_findings(local_facts(MachinePurpose())):
         if not finding.fix:
             raise OrchestraError(
                 "there is no apt-get, dnf or apk here: install the package nftables yourself"

@@ -1,57 +1,71 @@
-"""Finds wrong clocks. A wrong clock is never fatal: neither consensus nor certificates depend on it."""
+"""The checks of `orchestra doctor` and `orchestra fleet up` that find wrong clocks.
+
+Each check yields findings: a problem with its remedy. A wrong clock is only a warning and never fatal,
+because neither Raft nor the cluster's certificates depend on the clocks. Clocks of other machines are given
+as offsets from the clock of the computer that runs the command.
+"""
 
 from collections.abc import Iterator, Sequence
 from statistics import median
 from typing import Final
 
-from orchestra.hosts.doctor.facts import Facts, Offset
+from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.printers.ages import duration
 
-# How far a clock may be off. Masters' clocks date objects and start CronJobs; other clocks only date logs.
-_MASTER_SECONDS_MAX: Final = 2
-_OTHER_SECONDS_MAX: Final = 30
+# How far a clock may be off. Masters' clocks timestamp objects and start CronJobs. Those of other machines
+# only timestamp logs.
+_MASTER_SKEW_SECONDS_MAX: Final = 2
+_OTHER_SKEW_SECONDS_MAX: Final = 30
 # A difference of a day is more than a hardware clock in the wrong time zone can explain.
-_DAY: Final = 86_400
+_DAY_SECONDS: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
 
-def own_clock(facts: Facts, is_master: bool) -> Iterator[Finding]:
-    """Yields the faults of a machine's clock that show without comparing it with another clock."""
-    if facts.system_age < -_DAY:
-        behind = duration(-facts.system_age)
+def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
+    """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
+    if facts.system_age_seconds < -_DAY_SECONDS:
+        behind = duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
     elif is_master and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:
         yield _finding(facts, "nothing keeps the clock right, and masters' clocks should agree")
 
 
-def common_time(offsets: Sequence[Offset]) -> Offset:
-    """Returns the range of offsets in which the median of the hosts' clocks lies.
+def median_offset(offsets: Sequence[ClockOffset]) -> ClockOffset:
+    """Returns the range in which the median of the hosts' clock offsets lies.
 
-    This machine's clock breaks a tie, and is the reference if there is only one host.
+    The local clock, whose offset is zero, breaks the tie for an even number of hosts. It is also the
+    reference if there is only one host.
     """
     if len(offsets) == 1:
-        return Offset()
-    odd = offsets if len(offsets) % 2 else [*offsets, Offset()]
-    return Offset(median(each.least for each in odd), median(each.most for each in odd))
+        return ClockOffset()
+    odd_count_offsets = offsets if len(offsets) % 2 else [*offsets, ClockOffset()]
+    return ClockOffset(
+        median(each.min_seconds for each in odd_count_offsets),
+        median(each.max_seconds for each in odd_count_offsets),
+    )
 
 
-def apart(facts: Facts, other: Offset, whose: str, is_master: bool) -> Iterator[Finding]:
-    """Yields a finding if a machine's clock is too far from `other`, however slowly the two were read.
+def clock_skew_findings(
+    facts: MachineFacts, reference: ClockOffset, reference_name: str, is_master: bool
+) -> Iterator[Finding]:
+    """Yields a finding if a machine's clock is certainly too far from a reference clock.
 
-    `whose` names the other clock in the message.
+    Both offsets are ranges, and only the gap between the ranges counts, so a slow reading raises no false
+    alarm. `reference_name` names the reference clock in the message.
     """
-    ahead = facts.clock.least - other.most
-    behind = other.least - facts.clock.most
+    ahead = facts.clock.min_seconds - reference.max_seconds
+    behind = reference.min_seconds - facts.clock.max_seconds
     seconds = max(ahead, behind)
-    if seconds > (_MASTER_SECONDS_MAX if is_master else _OTHER_SECONDS_MAX):
-        way = "ahead of" if ahead > 0 else "behind"
-        yield _finding(facts, f"the clock is at least {duration(int(seconds))} {way} {whose}")
+    if seconds > (_MASTER_SKEW_SECONDS_MAX if is_master else _OTHER_SKEW_SECONDS_MAX):
+        direction = "ahead of" if ahead > 0 else "behind"
+        yield _finding(facts, f"the clock is at least {duration(int(seconds))} {direction} {reference_name}")
 
 
-def _finding(facts: Facts, problem: str) -> Finding:
+def _finding(facts: MachineFacts, problem: str) -> Finding:
+    """Returns a warning about a clock, with the remedy that suits the machine's NTP settings."""
     if {"CanNTP=yes", "NTP=no"} <= facts.time_settings:
-        return Finding(problem, f"switch NTP on: `{_SET_NTP}`", False, _SET_NTP)
+        return Finding(problem, f"switch NTP on: `{_SET_NTP}`", is_fatal=False, fix=_SET_NTP)
     if "NTP=yes" in facts.time_settings:
-        return Finding(problem, "give its NTP client a server that it reaches", False)
-    return Finding(problem, "run an NTP client, such as chrony or systemd-timesyncd", False)
+        return Finding(problem, "give its NTP client a server that it reaches", is_fatal=False)
+    return Finding(problem, "run an NTP client, such as chrony or systemd-timesyncd", is_fatal=False)

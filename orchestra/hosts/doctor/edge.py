@@ -1,12 +1,17 @@
-"""The faults that keep routes from being served and network policies from being enforced."""
+"""The checks of `orchestra doctor` for the cluster's edge (incoming HTTP traffic) and for NetworkPolicies.
+
+"Routes" are the HTTP routes that Ingresses and the Gateway API define. A node serves them with its "proxy",
+an HAProxy that the node's agent runs on ports 80 and 443. Each check yields findings: a problem with its
+remedy.
+"""
 
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from orchestra.hosts.doctor.facts import Facts
-from orchestra.hosts.doctor.firewalls import opening
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WEB_PORTS
 from orchestra.objects.findings.finding import Finding, some
 from orchestra.objects.network.exposing import standing_warnings
@@ -14,64 +19,72 @@ from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 
-# The reason of each warning of a node about its proxy, and the reason of the event that ends it.
-_ENDED_BY: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "ProxyPortServed"}
+# Maps the reason of each warning Event about a node's proxy to the reason of the Event that reports recovery.
+_RECOVERY_REASONS: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "ProxyPortServed"}
 
 
-def web_port_findings(facts: Facts) -> Iterator[Finding]:
-    """Yields what keeps clients from the ports 80 and 443 of a node that has routes."""
-    # The agent itself opens the chains of iptables, which are also those of ufw.
-    inputs = [
+def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
+    """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443."""
+    # Chains of iptables and ufw are ignored, because the agent adds its own rules to them.
+    input_chains = [
         each for each in facts.firewalls if each.hook == "input" and each.owner in ("nftables", "firewalld")
     ]
     for port in WEB_PORTS:
-        # Only root sees the program, and the proxy itself is an haproxy.
-        holder = facts.ports.get((port.protocol, port.number))
-        if holder and not re.match(r"haproxy\b", holder):
+        # The name of the listening program is known only to root. If it is haproxy, it is the node's proxy.
+        program = facts.ports.get((port.protocol, port.number))
+        if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
-            yield Finding(f"{holder} has {port}, which {port.use} needs", remedy, False)
-        if closed := [each for each in inputs if port.number not in each.web_ports]:
+            yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
+        if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
-            yield Finding(problem, opening(closed, port), False)
+            yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
 
 
 def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> Iterator[Finding]:
-    """Yields a finding for each kind of fault that nodes have reported of their proxies, and still have."""
-    about = defaultdict(list)
+    """Yields one finding for each kind of proxy failure that Ready nodes have reported and still have."""
+    # The Events by the node's name and their reason.
+    by_node = defaultdict(list)
     for each in events:
-        about[each.involvedObject.name, each.reason].append(each)
-    for reason, end in _ENDED_BY.items():
-        names = [each.metadata.name for each in nodes if is_ready(each)]
-        faults = {
-            name: found
-            for name in names
-            if (found := standing_warnings(about[name, reason] + about[name, end], end))
-        }
-        if faults:
-            first, *others = faults
-            also = f" (and {some(others)} too)" * bool(others)
-            yield Finding(faults[first][0].message + also, "run `orchestra doctor` as root there", False)
+        by_node[each.involvedObject.name, each.reason].append(each)
+    names = [each.metadata.name for each in nodes if is_ready(each)]
+    for reason, recovery in _RECOVERY_REASONS.items():
+        unresolved = {}
+        for name in names:
+            if warnings := standing_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
+                unresolved[name] = warnings
+        if unresolved:
+            first, *others = unresolved
+            also = f" (and {some(others)} too)" if others else ""
+            yield Finding(
+                unresolved[first][0].message + also, "run `orchestra doctor` as root there", is_fatal=False
+            )
 
 
-def reach_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
-    """Yields a finding for each port of Ingresses that this computer does not reach. `failures` say why."""
+def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
+    """Yields a finding for each Ingress port that this computer cannot connect to.
+
+    `failures` maps each port that was tried to the reason why it failed, or to "" if it worked.
+    """
     for port, why in failures.items():
         if why:
             remedy = (
                 f"if it should, open TCP port {port} in the nodes' firewalls and in the routers on the way"
             )
-            yield Finding(f"Ingresses are served, but {why}", remedy, False)
+            yield Finding(f"Ingresses are served, but {why}", remedy, is_fatal=False)
 
 
 def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """Yields a finding if ready nodes cannot enforce the network policies that the cluster has."""
-    if unable := {
-        each.metadata.name: why for each in nodes if is_ready(each) and (why := why_no_policies(each))
-    }:
+    """Yields a finding if some Ready nodes cannot enforce NetworkPolicies. Call it only if there are any."""
+    # The reason for each such node, by its name.
+    unable = {}
+    for node in filter(is_ready, nodes):
+        if why := why_no_policies(node):
+            unable[node.metadata.name] = why
+    if unable:
         first, why = next(iter(unable.items()))
         yield Finding(
             f"network policies are not enforced on {some(list(unable))} ({first}: {why}), so pods that a "
             "policy selects do not go there",
             "upgrade an old agent, or else run `orchestra doctor` as root there",
-            False,
+            is_fatal=False,
         )

@@ -1,4 +1,9 @@
-"""Parses the output of `script.SCRIPT` into Facts, the description of a machine that the doctor judges."""
+"""Parses the output of the shell script in `script.py` into MachineFacts, the description of one machine.
+
+`orchestra doctor` runs the script locally, and `orchestra fleet` runs it on each host over SSH. Both evaluate
+the facts to find problems, and the fleet also uses them to choose the files that a host needs. The script
+prints lines of the form `KEY VALUE`, and a key may repeat.
+"""
 
 import re
 from collections import defaultdict
@@ -9,75 +14,92 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.hosts.doctor.firewalls import Firewall, firewalls_of
+from orchestra.hosts.doctor.firewalls import FirewallChain, find_dropping_chains
 
-# Architectures by the bytes of the field e_machine in an ELF header.
+# Maps the two bytes of the field e_machine in an ELF header, in hex and in file order, to the architecture.
 _ARCHITECTURES: Final = {"0300": "i686", "2800": "armv7l", "3e00": "x86_64", "b700": "aarch64"}
 
 
-class Disk(NamedTuple):
+class DiskFacts(NamedTuple):
     """The file system that holds a folder."""
 
+    # The mount point.
     mount: str
     free_bytes: int
+    # Whether an inode is free, so that another file can be created.
     has_inodes: bool = True
     # The file system's type and its mount options.
     options: frozenset[str] = frozenset()
 
 
-class Offset(NamedTuple):
-    """How many seconds another machine's clock is ahead of this machine's.
+class ClockOffset(NamedTuple):
+    """How many seconds the examined machine's clock is ahead of the local clock.
 
-    It is a range, so that a slow answer makes it less precise but not wrong.
+    It is a range, because the clock was read at an unknown moment while the script ran. So a slow answer
+    makes it less precise, but not wrong.
     """
 
-    least: float = 0.0
-    most: float = 0.0
+    min_seconds: float = 0.0
+    max_seconds: float = 0.0
 
 
 @dataclass(frozen=True)
-class Facts:
+class MachineFacts:
     """A description of one machine. A fact that could not be read is empty."""
 
     hostname: str = ""
     machine_id: str = ""
     boot_id: str = ""
+    # The operating system and the kernel's architecture, as `uname` prints them.
     system: str = "Linux"
     kernel_arch: str = ""
+    # The architecture of the user space. It differs from the kernel's if a 64-bit kernel runs a 32-bit
+    # system.
     user_arch: str = ""
+    # The C library: "glibc" or "musl".
     libc: str = ""
     libc_version: tuple[int, ...] = ()
+    # The path and the version of the newest Python that the script has found.
     python: str = ""
     python_version: tuple[int, ...] = ()
+    # The IP address at which other hosts most likely reach the machine.
     address: str = ""
-    # All addresses of its devices.
+    # The IP addresses of all its network interfaces, except for loopback and link-local ones.
     addresses: frozenset[str] = frozenset()
     # The networks that the machine reaches without a router.
     networks: tuple[IPv4Network, ...] = ()
-    # The ports in use, by protocol and number, each with the name of its program if that is known.
+    # The ports in use, by protocol and number. Each value names the listening program, or is "" if unknown.
     ports: Mapping[tuple[str, int], str] = field(default_factory=dict)
-    firewalls: tuple[Firewall, ...] = ()
+    # The firewall chains that drop packets by default.
+    firewalls: tuple[FirewallChain, ...] = ()
+    # Which of nft, apt-get, dnf and apk are installed.
     programs: frozenset[str] = frozenset()
+    # The available cgroup controllers, such as "memory". With cgroup v1, it also has the mount options.
     controllers: frozenset[str] = frozenset()
+    # The kernel modules that the agent needs for networking, and that cannot be loaded.
     missing_modules: tuple[str, ...] = ()
-    kernel_line: str = ""
-    # The path of a Raspberry Pi's cmdline.txt, and its first line.
+    # The running kernel's command line.
+    kernel_cmdline: str = ""
+    # The path of a Raspberry Pi's cmdline.txt, and the kernel command line that it sets for the next boot.
     boot_file: str = ""
-    boot_line: str = ""
-    disks: Mapping[str, Disk] = field(default_factory=dict)
-    clock: Offset = field(default_factory=Offset)
-    # Seconds since /etc/passwd was written, by the machine's own clock.
-    system_age: int = 0
-    # The lines of `timedatectl show`.
+    boot_cmdline: str = ""
+    # The file system of each folder that the script was asked about, by that folder.
+    disks: Mapping[str, DiskFacts] = field(default_factory=dict)
+    clock: ClockOffset = field(default_factory=ClockOffset)
+    # Seconds since /etc/passwd was written, by the machine's own clock. If negative, the clock is behind.
+    system_age_seconds: int = 0
+    # The lines of `timedatectl show`, such as "NTP=yes".
     time_settings: frozenset[str] = frozenset()
 
-    def lacks(self, address: str) -> bool:
-        """Whether an address at which others are to reach the machine is certainly not its own.
+    def lacks_address(self, address: str) -> bool:
+        """Whether an address is certainly not one of the machine's, so that others cannot reach it there.
 
-        A name is not judged. Nor is a public address of a machine with private ones, as clouds translate it.
+        It returns False when in doubt: for a host name, and for a public address of a machine that has only
+        private ones, because cloud providers map public addresses with NAT.
         """
         try:
-            wanted, own = ip_address(address), [ip_address(each) for each in self.addresses]
+            wanted = ip_address(address)
+            own = [ip_address(each) for each in self.addresses]
         except ValueError:
             return False
         if not own or wanted in own or wanted.is_loopback:
@@ -85,10 +107,10 @@ class Facts:
         return not wanted.is_global or any(each.is_global and each.version == wanted.version for each in own)
 
 
-def parse_facts(output: str, asked: float, answered: float) -> Facts:
-    """Parses the script's output into Facts.
+def parse_facts(output: str, started_at: float, finished_at: float) -> MachineFacts:
+    """Parses the script's output.
 
-    `asked` and `answered` are this machine's Unix time before and after the script ran.
+    `started_at` and `finished_at` are the local Unix time before and after the script ran.
 
     Raises: OrchestraError.
     """
@@ -99,62 +121,74 @@ def parse_facts(output: str, asked: float, answered: float) -> Facts:
     if not lines["end"]:
         raise OrchestraError(f"the machine's shell did not finish the checks: it said {output[-200:]!r}")
     try:
-        return _facts(lines, asked, answered)
+        return _build_facts(lines, started_at, finished_at)
     except ValueError as error:
         raise OrchestraError(f"cannot understand what the machine says about itself: {error}") from None
 
 
-def _facts(lines: Mapping[str, list[str]], asked: float, answered: float) -> Facts:
-    def one(key: str) -> str:
+def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at: float) -> MachineFacts:
+    """Builds the facts from the values of the script's output, by key."""
+
+    def joined(key: str) -> str:
         return " ".join(lines[key])
 
-    system, *hostname, kernel_arch = one("uname").split()
+    system, *hostname, kernel_arch = joined("uname").split()
     version, python = max(
         ((_version(line), line.partition(" ")[2]) for line in lines["python"]), default=((), "")
     )
-    clock = int(one("clock"))
-    libc = one("libc").lower()
-    return Facts(
+    clock = int(joined("clock"))
+    libc = joined("libc").lower()
+    # The third word of SSH_CONNECTION is the address at which the SSH connection arrived.
+    address_candidates = [*joined("ssh").split()[2:3], *lines["address"]]
+    return MachineFacts(
         hostname=" ".join(hostname),
-        machine_id=one("machine_id"),
-        boot_id=one("boot_id"),
+        machine_id=joined("machine_id"),
+        boot_id=joined("boot_id"),
         system=system,
         kernel_arch=kernel_arch,
-        user_arch=_user_arch(one("elf"), kernel_arch),
-        libc="musl" if "musl" in libc else "glibc" if "libc" in libc else "",
+        user_arch=_user_arch(joined("elf"), kernel_arch),
+        libc=_libc_name(libc),
         libc_version=_version(libc),
         python=python,
         python_version=version,
-        address=next(filter(_is_reachable, [*one("ssh").split()[2:3], *lines["address"]]), ""),
+        address=next(filter(_is_reachable, address_candidates), ""),
         addresses=frozenset((*lines["own"], *lines["address"])),
+        # The first line of /proc/net/route is a heading.
         networks=tuple(_networks(lines["route"][1:])),
         ports=_ports(lines["port"], lines["socket"]),
-        firewalls=firewalls_of(lines["nft"], lines["iptables"]),
+        firewalls=find_dropping_chains(lines["nft"], lines["iptables"]),
         programs=frozenset(lines["program"]),
-        controllers=frozenset(one("controllers").replace(",", " ").split()),
+        controllers=frozenset(joined("controllers").replace(",", " ").split()),
         missing_modules=tuple(lines["no_module"]),
-        kernel_line=one("cmdline"),
-        boot_file=one("boot_file"),
+        kernel_cmdline=joined("cmdline"),
+        boot_file=joined("boot_file"),
         # The firmware reads only the first line.
-        boot_line="".join(lines["boot_line"][:1]),
+        boot_cmdline="".join(lines["boot_line"][:1]),
         disks=dict(_disks(lines["disk"])),
-        # `date` drops the fraction of its second.
-        clock=Offset(clock - answered, clock + 1 - asked),
-        system_age=clock - int(one("written") or clock),
+        # `date` rounds down to a whole second, so the true time may be up to one second later.
+        clock=ClockOffset(clock - finished_at, clock + 1 - started_at),
+        system_age_seconds=clock - int(joined("written") or clock),
         time_settings=frozenset(lines["time"]),
     )
 
 
+def _libc_name(description: str) -> str:
+    if "musl" in description:
+        return "musl"
+    return "glibc" if "libc" in description else ""
+
+
 def _version(text: str) -> tuple[int, ...]:
-    found = re.search(r"\d+(\.\d+)+", text)
-    return tuple(map(int, found[0].split("."))) if found else ()
+    match = re.search(r"\d+(\.\d+)+", text)
+    return tuple(map(int, match[0].split("."))) if match else ()
 
 
 def _user_arch(header: str, kernel_arch: str) -> str:
-    """Returns the architecture of the machine's programs, from the ELF header of /bin/sh.
+    """Returns the architecture of the machine's user space, given the ELF header of /bin/sh as hex bytes.
 
-    `uname` cannot tell it, because the 32-bit Raspberry Pi OS boots a 64-bit kernel.
+    `uname` does not report it, because the 32-bit Raspberry Pi OS boots a 64-bit kernel.
     """
+    # e_machine is the same for all 32-bit Arm versions, and these older ones cannot run armv7l programs.
     if kernel_arch.startswith(("armv5", "armv6")):
         return kernel_arch
     return _ARCHITECTURES.get("".join(header.split()[18:20]), kernel_arch)
@@ -163,8 +197,8 @@ def _user_arch(header: str, kernel_arch: str) -> str:
 def _is_reachable(text: str) -> bool:
     """Whether `text` is an address at which other hosts could reach the machine.
 
-    The address of the SSH connection may not be: it is loopback through a tunnel, and link-local through
-    mDNS.
+    The address at which the SSH connection arrived is not always such an address. It is a loopback address
+    if SSH was tunneled, and may be link-local if the host name was resolved by mDNS.
     """
     try:
         address = ip_address(text)
@@ -174,25 +208,36 @@ def _is_reachable(text: str) -> bool:
 
 
 def _networks(routes: Iterable[str]) -> Iterator[IPv4Network]:
-    for _, to, router, _, _, _, _, mask, *_ in map(str.split, routes):
-        if not int(router, 16):
-            yield IPv4Network((bytes.fromhex(to)[::-1], int(mask, 16).bit_count()), strict=False)
+    """Yields the destinations without a gateway in lines of /proc/net/route, which has little-endian hex."""
+    for _, destination, gateway, _, _, _, _, mask, *_ in map(str.split, routes):
+        if not int(gateway, 16):
+            yield IPv4Network((bytes.fromhex(destination)[::-1], int(mask, 16).bit_count()), strict=False)
 
 
-def _ports(taken: Iterable[str], sockets: Iterable[str]) -> dict[tuple[str, int], str]:
-    ports = {(line[:3], int(line.rpartition(":")[2], 16)): "" for line in taken}
-    for line in sockets:
-        if found := re.match(r'(tcp|udp) .*?:(\d+) .*?\(\("(.+?)",pid=(\d+)', line):
-            ports[found[1], int(found[2])] = f"{found[3]} (pid {found[4]})"
+def _ports(proc_lines: Iterable[str], ss_lines: Iterable[str]) -> dict[tuple[str, int], str]:
+    """Returns the ports in use, with their programs' names where known.
+
+    Each line of `proc_lines` is "tcp" or "udp" and a hex ADDRESS:PORT from /proc/net. `ss_lines` is the
+    output of `ss`, which may be missing, and names only the programs that this user may inspect.
+    """
+    ports = {(line[:3], int(line.rpartition(":")[2], 16)): "" for line in proc_lines}
+    for line in ss_lines:
+        if match := re.match(r'(tcp|udp) .*?:(\d+) .*?\(\("(.+?)",pid=(\d+)', line):
+            ports[match[1], int(match[2])] = f"{match[3]} (pid {match[4]})"
     return ports
 
 
-def _disks(lines: Iterable[str]) -> Iterator[tuple[str, Disk]]:
+def _disks(lines: Iterable[str]) -> Iterator[tuple[str, DiskFacts]]:
+    """Yields each examined folder with its file system."""
     for line in lines:
         *numbers, options, mount, folder = line.split(" ", 7)
-        size, blocks, free, inodes, free_inodes = map(int, numbers)
+        block_bytes, blocks, free_blocks, inodes, free_inodes = map(int, numbers)
         # A file system without a fixed number of blocks or inodes reports none.
         if blocks:
+            # The script escapes spaces and backslashes in the mount point, as /proc/mounts does.
             mount = mount.replace(r"\040", " ").replace(r"\134", "\\")
             has_inodes = not inodes or free_inodes > 0
-            yield folder, Disk(mount, size * free, has_inodes, frozenset(options.split(",")))
+            yield (
+                folder,
+                DiskFacts(mount, block_bytes * free_blocks, has_inodes, frozenset(options.split(","))),
+            )

@@ -1,35 +1,42 @@
-"""Reads a machine's packet filters, and says how to open each kind of them."""
+"""Finds the firewall chains of a machine that drop packets by default, and suggests commands to open them.
+
+`orchestra doctor` and `orchestra fleet up` use it to explain why pods or other hosts cannot reach a machine.
+It reads the text of the rules with heuristics, and does not evaluate them.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from orchestra.hosts.doctor.purpose import WEB_PORTS, Port
+from orchestra.hosts.doctor.purpose import WEB_PORTS, RolePort
 
+# Maps a text that occurs in a table to the tool that this text identifies as the table's manager.
 _OWNERS = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
-# Matches a rule that names pods, by their network devices or by their default address range.
-_NAMES_PODS = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
+# Matches a rule for pods: by their network interfaces (orch*), or by a range that covers the default pod
+# CIDR.
+_POD_RULE = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
+# Matches the ports of a rule or of a named set: one port, a range, or a list in braces.
 _PORTS = re.compile(r"(?:dport|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
 _RANGE = re.compile(r"\b(\d{1,5})(?:-(\d{1,5}))?\b")
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
 
 
-class Firewall(NamedTuple):
-    """A packet filter's chain that drops every packet which no rule accepts."""
+class FirewallChain(NamedTuple):
+    """A firewall chain that drops every packet which no rule accepts."""
 
-    # The tool that manages the chain, such as ufw or Docker.
+    # The tool that manages the chain: "ufw", "firewalld", "Docker", or else "iptables" or "nftables".
     owner: str
     # The netfilter hook: "input" or "forward".
     hook: str
     # The chain's name, in the form that nft or iptables takes.
     chain: str
     # Whether the chain's table has a rule for pods.
-    knows_pods: bool
+    has_pod_rule: bool
     # Which of the ports 80 and 443 the table has a rule for.
     web_ports: frozenset[int] = frozenset()
 
 
-def firewalls_of(nft: Iterable[str], iptables: Sequence[str]) -> tuple[Firewall, ...]:
+def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
     """Finds the dropping chains in the stripped lines of `nft -s list ruleset` and `iptables-save`."""
     found = []
     for table in re.split(r"(?m)^table ", "\n".join(nft)):
@@ -40,6 +47,7 @@ def firewalls_of(nft: Iterable[str], iptables: Sequence[str]) -> tuple[Firewall,
             hook = re.search(r"type filter hook (input|forward)", chain)
             if hook and _NFT_DROPS.search(chain):
                 path = f"{name} {chain.split()[0]}"
+                # iptables-nft stores its chains in nftables, under these names.
                 is_translated = path == f"ip filter {hook[1].upper()}"
                 found.append(_firewall(table, "iptables" if is_translated else "nftables", hook[1], path))
     table = "\n".join(iptables)
@@ -49,8 +57,10 @@ def firewalls_of(nft: Iterable[str], iptables: Sequence[str]) -> tuple[Firewall,
     return tuple(found)
 
 
-def _firewall(table: str, tool: str, hook: str, chain: str) -> Firewall:
-    owner = next((owner for mark, owner in _OWNERS.items() if mark in table), tool)
+def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
+    """Describes a dropping chain. `table` is the text of its table, and `tool` is the default owner."""
+    owner = next((owner for marker, owner in _OWNERS.items() if marker in table), tool)
+    # Docker manages only the forward chain of the table that it shares with the user's own rules.
     if (owner, hook) == ("Docker", "input"):
         owner = tool
     ranges = [
@@ -59,28 +69,28 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> Firewall:
     web = frozenset(
         port.number for port in WEB_PORTS if any(low <= port.number <= high for low, high in ranges)
     )
-    return Firewall(owner, hook, chain, bool(_NAMES_PODS.search(table)), web)
+    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), web)
 
 
-def accepting_pods(firewall: Firewall) -> list[str]:
-    """The commands that let pods' packets through a chain of firewalld or of nftables."""
-    ways = ("in", "out") if firewall.hook == "forward" else ("in",)
+def accept_pods_commands(firewall: FirewallChain) -> list[str]:
+    """Returns the commands that let pods' packets through a chain of firewalld or of nftables."""
     if firewall.owner == "firewalld":
         return ["firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16", "firewall-cmd --reload"]
-    return [f"nft 'insert rule {firewall.chain} {way[0]}ifname \"orch*\" accept'" for way in ways]
+    matches = ("iifname", "oifname") if firewall.hook == "forward" else ("iifname",)
+    return [f"nft 'insert rule {firewall.chain} {match} \"orch*\" accept'" for match in matches]
 
 
-def opening(firewalls: Iterable[Firewall], port: Port) -> str:
-    """The remedy for a port that other hosts do not reach."""
-    own = next((each for each in firewalls if each.hook == "input"), None)
-    if own is None:
+def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
+    """Returns advice for the user on how to open a port, with a command if the host's firewall is known."""
+    input_chain = next((each for each in firewalls if each.hook == "input"), None)
+    if input_chain is None:
         return f"open {port} in the hosts' firewalls, and in any router or security group between them"
     protocol = port.protocol
     number = port.number
     command = {
         "ufw": f"ufw allow {number}/{protocol}",
         "firewalld": f"firewall-cmd --permanent --add-port={number}/{protocol}; firewall-cmd --reload",
-        "nftables": f"nft insert rule {own.chain} {protocol} dport {number} accept",
+        "nftables": f"nft insert rule {input_chain.chain} {protocol} dport {number} accept",
         "iptables": f"iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
-    }[own.owner]
+    }[input_chain.owner]
     return f"open it on this host: `{command}`"

@@ -1,109 +1,143 @@
-"""Pure functions that find the faults which show only between machines, and choose the ports to probe."""
+"""The checks of `orchestra fleet up` that compare hosts with each other, before anything is installed.
+
+They find duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another.
+Each returns findings: a problem with its remedy. All functions are pure. `orchestra.hosts.fleet` sends the
+packets that `paths_to_probe` asks for.
+
+Hosts are identified by their index in the list `hosts`. A "master" runs the control plane, and an "agent"
+makes its host a node.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from orchestra.hosts.doctor.clocks import apart, common_time
-from orchestra.hosts.doctor.facts import Facts
-from orchestra.hosts.doctor.firewalls import opening
-from orchestra.hosts.doctor.purpose import TUNNEL, Port, Purpose
+from orchestra.hosts.doctor.clocks import clock_skew_findings, median_offset
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.firewalls import open_port_remedy
+from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.cluster import NEW_MACHINE_ID
 from orchestra.objects.findings.finding import Finding, some
 
 
-class Peer(NamedTuple):
+class ExaminedHost(NamedTuple):
     """One of the machines that are examined together."""
 
     name: str
+    # The address at which the other hosts are to reach it, or "" if that is unknown.
     address: str
-    facts: Facts
-    purpose: Purpose
+    facts: MachineFacts
+    # The roles that it is meant to have, and their flags.
+    purpose: MachinePurpose
 
 
-class Path(NamedTuple):
-    """A route to probe, from one peer to a port of another. Peers are given by their index in the list."""
+class ProbePath(NamedTuple):
+    """A connection to test, from one host to a port of another. Both hosts are given by their index."""
 
     source: int
     target: int
-    port: Port
+    port: RolePort
 
 
-def group_findings(peers: Sequence[Peer]) -> Iterator[tuple[int, Finding]]:
-    """Yields duplicate names, addresses and machine ids, wrong clocks and unknown addresses.
+def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Finding]]:
+    """Yields findings about duplicate names, addresses and machine ids, wrong clocks and unknown addresses.
 
-    Each finding comes with the index of its peer.
+    Each finding comes with the index of its host.
     """
-    for at, first in _repeated(peers, (peer.name for peer in peers)):
+    for index, first in _duplicates(hosts, (host.name for host in hosts)):
         problem = f'the name "{first.name}" is also that of the host at {first.address}'
         remedy = "give it a `name` in the inventory, or rename it: `hostnamectl set-hostname NAME`"
-        yield at, Finding(problem, remedy, True)
-    for at, first in _repeated(peers, (peer.address for peer in peers)):
+        yield index, Finding(problem, remedy, is_fatal=True)
+    for index, first in _duplicates(hosts, (host.address for host in hosts)):
         problem = f"the address {first.address} is also that of {first.name}"
-        yield at, Finding(problem, "list each machine once, or give it an `address` in the inventory", True)
-    for at, first in _repeated(peers, (peer.facts.machine_id for peer in peers)):
+        yield (
+            index,
+            Finding(
+                problem, "list each machine once, or give it an `address` in the inventory", is_fatal=True
+            ),
+        )
+    for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
         problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
-        yield at, Finding(problem, NEW_MACHINE_ID, False)
-    common = common_time([peer.facts.clock for peer in peers])
-    whose = "those of the other hosts" if len(peers) > 1 else "that of the machine that you type on"
-    for at, peer in enumerate(peers):
-        for finding in apart(peer.facts, common, whose, MASTER in peer.purpose.roles):
-            yield at, finding
-        if not peer.address:
+        yield index, Finding(problem, NEW_MACHINE_ID, is_fatal=False)
+    median = median_offset([host.facts.clock for host in hosts])
+    reference_name = "those of the other hosts" if len(hosts) > 1 else "that of the machine that you type on"
+    for index, host in enumerate(hosts):
+        for finding in clock_skew_findings(host.facts, median, reference_name, MASTER in host.purpose.roles):
+            yield index, finding
+        if not host.address:
             problem = "the address that other hosts reach it at is unknown"
-            yield at, Finding(problem, "give it an `address` in the inventory", True)
+            yield index, Finding(problem, "give it an `address` in the inventory", is_fatal=True)
 
 
-def _repeated(peers: Sequence[Peer], values: Iterable[str]) -> Iterator[tuple[int, Peer]]:
-    """Yields the index of each value that an earlier peer has too, together with that earlier peer."""
+def _duplicates(hosts: Sequence[ExaminedHost], values: Iterable[str]) -> Iterator[tuple[int, ExaminedHost]]:
+    """Yields the index of each host whose value an earlier host has too, together with that earlier host.
+
+    `values` has one value for each host. Empty values are never duplicates.
+    """
     first: dict[str, int] = {}
-    for at, value in enumerate(values):
-        if value and first.setdefault(value, at) != at:
-            yield at, peers[first[value]]
+    for index, value in enumerate(values):
+        if value and first.setdefault(value, index) != index:
+            yield index, hosts[first[value]]
 
 
-def paths_to_try(peers: Sequence[Peer]) -> list[Path]:
-    """Returns the paths to probe: from each host to the masters, and from each node to the next one.
+def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
+    """Returns the connections to test: from each host to the masters, and from each node to the next node.
 
     Masters are few, so the number of paths grows linearly with the number of hosts.
     """
-    known = [at for at, peer in enumerate(peers) if peer.address]
-    masters = [at for at in known if MASTER in peers[at].purpose.roles]
-    nodes = [at for at in known if peers[at].purpose.has_pod_network]
+    with_address = [index for index, host in enumerate(hosts) if host.address]
+    masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
+    nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
     paths = [
-        *(Path(at, to, peers[to].purpose.api) for to in masters for at in known),
-        *(Path(at, to, peers[to].purpose.peer) for to in masters for at in masters),
-        *(Path(nodes[place - 1], to, TUNNEL) for place, to in enumerate(nodes)),
+        # Every host calls the API of every master.
+        *(
+            ProbePath(index, target, hosts[target].purpose.api_port)
+            for target in masters
+            for index in with_address
+        ),
+        # Masters replicate to each other.
+        *(
+            ProbePath(index, target, hosts[target].purpose.peer_port)
+            for target in masters
+            for index in masters
+        ),
+        # The VXLAN tunnel is tested in a ring, so that each node sends once and receives once.
+        *(ProbePath(nodes[position - 1], target, VXLAN_PORT) for position, target in enumerate(nodes)),
     ]
     return [path for path in paths if path.source != path.target]
 
 
-def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator[tuple[int, Finding]]:
-    """Yields one finding for each blocked port, with the index of the host that has the port."""
+def blocked_port_findings(
+    hosts: Sequence[ExaminedHost], blocked: Iterable[ProbePath]
+) -> Iterator[tuple[int, Finding]]:
+    """Yields one finding for each blocked port, with the index of the host that the port belongs to."""
     sources = defaultdict(list)
     for path in blocked:
-        sources[path.target, path.port].append(peers[path.source])
-    for (at, port), callers in sources.items():
-        peer = peers[at]
+        sources[path.target, path.port].append(hosts[path.source])
+    for (index, port), callers in sources.items():
+        host = hosts[index]
         names = some([each.name for each in callers])
-        problem = f"{names} cannot reach {port} at {peer.address}, which {port.use} needs"
-        is_fatal = port != TUNNEL or any(_needs_tunnel(peer, each) for each in callers)
+        problem = f"{names} cannot reach {port} at {host.address}, which {port.use} needs"
+        is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:
             problem += " once nodes are on different networks"
-        remedy = opening(peer.facts.firewalls, port)
-        if peer.facts.lacks(peer.address):
-            remedy = f"the machine has {peer.facts.address} instead: correct its `address` in the inventory"
-        yield at, Finding(problem, remedy, is_fatal)
+        remedy = open_port_remedy(host.facts.firewalls, port)
+        if host.facts.lacks_address(host.address):
+            remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
+        yield index, Finding(problem, remedy, is_fatal)
 
 
-def _needs_tunnel(peer: Peer, other: Peer) -> bool:
-    """Whether two nodes need the VXLAN tunnel between them. It is False if their addresses do not tell."""
-    if any(each.purpose.flag(AGENT, "network") == "vxlan" for each in (peer, other)):
+def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:
+    """Whether two nodes need VXLAN between them: if a flag forces it, or if they share no network.
+
+    It returns False if that is unknown, because the other node has no IPv4 address.
+    """
+    if any(each.purpose.flag(AGENT, "network") == "vxlan" for each in (host, other)):
         return True
     try:
         address = IPv4Address(other.address)
     except ValueError:
         return False
-    return not any(address in network for network in peer.facts.networks)
+    return not any(address in network for network in host.facts.networks)

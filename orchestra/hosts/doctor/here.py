@@ -1,4 +1,9 @@
-"""Examines and mends the machine that this process runs on."""
+"""Examines and repairs the machine that this process runs on, for `orchestra doctor` and `orchestra up`.
+
+This module does the I/O: it runs the fact-collecting script, looks for masters and agents, and runs fixes.
+Checks return findings: a problem with its remedy, and sometimes a shell script that fixes it. A "role" is
+"master" or "agent", and a MachinePurpose has the roles that the machine is checked for, with their flags.
+"""
 
 import os
 import re
@@ -14,21 +19,22 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system import rootless
 from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
 from orchestra.hosts.doctor.edge import web_port_findings
-from orchestra.hosts.doctor.facts import Facts, parse_facts
-from orchestra.hosts.doctor.purpose import Purpose
-from orchestra.hosts.doctor.script import SCRIPT
+from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
+from orchestra.hosts.doctor.purpose import MachinePurpose
+from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.services.layout import AGENT, ROLES, ServiceLayout
 from orchestra.objects.findings.finding import Finding
 
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
+# Matches the flags that affect the checks. In /proc/PID/cmdline, NUL bytes separate the arguments.
 _FLAG: Final = re.compile(r"\0--(data-dir|network|proxy-ports)[=\0]([^\0]*)")
 
 
 def _sh(script: str, *args: str, seconds: int) -> str:
     """Runs an sh script on this machine, and returns its output. Raises: OrchestraError."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-c", script, "sh", *args],
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -38,49 +44,63 @@ def _sh(script: str, *args: str, seconds: int) -> str:
         )
     except subprocess.TimeoutExpired:
         raise OrchestraError(f"a command hangs for {seconds}s: look for disk errors in `dmesg`") from None
-    if done.returncode:
-        raise OrchestraError(done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}")
-    return done.stdout
+    if result.returncode:
+        raise OrchestraError(result.stderr.strip().rpartition("\n")[2] or f"exit code {result.returncode}")
+    return result.stdout
 
 
-def own_facts(purpose: Purpose) -> Facts:
+def local_facts(purpose: MachinePurpose) -> MachineFacts:
     """Returns the facts of this machine. Raises: OrchestraError."""
-    asked = time.time()
-    return parse_facts(_sh(SCRIPT, "", *purpose.folders, seconds=120), asked, time.time())
+    started_at = time.time()
+    # The script's first argument is SSH_CONNECTION, which does not apply here.
+    output = _sh(FACTS_SCRIPT, "", *purpose.folders, seconds=120)
+    return parse_facts(output, started_at, time.time())
 
 
-def user_findings(purpose: Purpose) -> list[Finding]:
-    """Returns what an agent would lack if this process's user ran it. An installed agent is root's."""
+def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
+    """Returns what a rootless agent would lack if the current user ran it.
+
+    It returns nothing for root, and nothing if Orchestra is installed as a service, which runs as root.
+    """
     if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(ServiceLayout(AGENT).config.parent):
         return []
-    found = []
+    findings = []
+    # Each reason has the form "PROBLEM: REMEDY", or is empty. "ids" are the user's subordinate uids and gids.
     why_no_ids = rootless.why_no_ids()
     why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
-        # The first sentence names all packages.
+        # The first remedy already names all the packages to install.
         why_no_network = ""
-    for why, follows in (
+    for why, consequence in (
         (rootless.why_no_namespaces(), "images are ignored"),
         (why_no_ids, "images cannot change their user"),
-        (why_no_network * purpose.has_pod_network, "pods get no addresses of their own"),
+        (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
     ):
         problem, _, remedy = why.partition(": ")
         if why:
-            found.append(Finding(f"{problem}, so without root {follows}", remedy, False))
-    return found
+            findings.append(Finding(f"{problem}, so without root {consequence}", remedy, is_fatal=False))
+    return findings
 
 
-def route_findings(facts: Facts, purpose: Purpose, *, has_routes: bool) -> list[Finding]:
-    """Returns what keeps this machine's agent from serving routes, if the cluster or the agent has any."""
-    # A node has no credentials to ask the cluster, but its agent has this file while it has routes.
-    if AGENT not in purpose.roles or not (has_routes or os.path.exists(f"{purpose.data(AGENT)}/kept/proxy")):
+def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: bool) -> list[Finding]:
+    """Returns the problems that keep this machine's agent from serving Ingress and Gateway routes.
+
+    `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
+    """
+    # A user on a node may lack credentials to query the cluster. But the agent stores its routes in this
+    # file.
+    if AGENT not in purpose.roles or not (
+        has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
+    ):
         return []
-    found = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
+    findings = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
     try:
         find_haproxy()
     except NoHAProxy as missing:
-        found.append(Finding(f"{missing.why}, so this machine serves no routes", missing.remedy, False))
-    return found
+        findings.append(
+            Finding(f"{missing.why}, so this machine serves no routes", missing.remedy, is_fatal=False)
+        )
+    return findings
 
 
 def apply_fix(finding: Finding) -> None:
@@ -88,14 +108,14 @@ def apply_fix(finding: Finding) -> None:
     _sh(finding.fix, seconds=600)
 
 
-def _running() -> dict[str, dict[str, str]]:
-    """The roles that have a process, with the flags that matter here."""
+def _running_roles() -> dict[str, dict[str, str]]:
+    """Returns the relevant command-line flags of each role that has a running process, by role."""
     found = {}
     for process in Path("/proc").glob("[0-9]*"):
         try:
             line = (process / "cmdline").read_text(errors="replace")
         except OSError:
-            # It has ended, or is hidden from this user.
+            # The process has exited, or is hidden from this user.
             continue
         role = _ROLE.search(line)
         if role and not _is_in_container(process):
@@ -104,6 +124,7 @@ def _running() -> dict[str, dict[str, str]]:
 
 
 def _is_in_container(process: Path) -> bool:
+    """Whether the process with this /proc folder is in another network namespace than the caller."""
     try:
         return not (process / "ns/net").samefile("/proc/self/ns/net")
     except OSError:
@@ -111,9 +132,9 @@ def _is_in_container(process: Path) -> bool:
         return False
 
 
-def own_purpose() -> tuple[Purpose, list[Finding]]:
-    """The roles that run or are configured here, and the faults of that set-up."""
-    running = _running()
+def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
+    """Returns the roles that run or are configured on this machine, and the problems of their set-up."""
+    running = _running_roles()
     found = []
     flags: dict[str, Mapping[str, object]] = dict(running)
     for role in ROLES:
@@ -126,12 +147,14 @@ def own_purpose() -> tuple[Purpose, list[Finding]]:
             # The parser's message would quote the file, which may hold a join string.
             settings = None
         if not isinstance(settings, dict):
-            found.append(Finding(f"{path} is no YAML mapping", "write it as lines of `FLAG: VALUE`", True))
+            problem = f"{path} is not a YAML mapping"
+            found.append(Finding(problem, "write it as lines of `FLAG: VALUE`", is_fatal=True))
             settings = {}
         flags[role] = settings | running.get(role, {})
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
-            found.append(Finding(f"the {role} is set up here but does not run", remedy, True))
-    # A configured agent counts as installed even when it is stopped, because its tunnel keeps the port.
+            found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
+    # The ports of an installed role may be in use without being a problem. A configured agent counts even
+    # when it is stopped, because its VXLAN device stays and keeps the UDP port.
     installed = running.keys() | (flags.keys() & {AGENT})
-    return Purpose(frozenset(flags), frozenset(installed), flags), found
+    return MachinePurpose(frozenset(flags), frozenset(installed), flags), found

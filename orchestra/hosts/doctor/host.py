@@ -1,31 +1,39 @@
-"""The faults of one machine, as a pure function of its facts."""
+"""The checks of a single machine, which `orchestra doctor` and `orchestra fleet up` share.
+
+Each check is a pure function of the machine's facts and its purpose: the roles ("master", "agent") that it is
+meant to have, with their flags. A check yields findings. Each has a problem, a remedy, whether the problem is
+fatal, and optionally a shell script that `--fix` runs.
+"""
 
 import shlex
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.hosts.doctor.clocks import own_clock
-from orchestra.hosts.doctor.facts import Disk, Facts
-from orchestra.hosts.doctor.firewalls import accepting_pods
-from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
+from orchestra.hosts.doctor.clocks import own_clock_findings
+from orchestra.hosts.doctor.facts import DiskFacts, MachineFacts
+from orchestra.hosts.doctor.firewalls import accept_pods_commands
+from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
 
 MIB: Final = 1 << 20
+# With less free space for a data directory, the finding is fatal.
 _DATA_BYTES_MIN: Final = 64 * MIB
-_DATA_BYTES_AMPLE: Final = 1024 * MIB
+# With less than this, it is a warning.
+_DATA_BYTES_RECOMMENDED: Final = 1024 * MIB
 _MEMORY_ON: Final = "cgroup_enable=memory"
-_MEMORY_WORDS: Final = f"{_MEMORY_ON} cgroup_memory=1"
-# Turns the memory controller on in cmdline.txt. The file is replaced atomically, because a Raspberry Pi does
-# not boot from a half-written one.
+_MEMORY_PARAMETERS: Final = f"{_MEMORY_ON} cgroup_memory=1"
+# A script that enables the cgroup memory controller in the Raspberry Pi's cmdline.txt at "$file". It replaces
+# the file atomically, because a Raspberry Pi does not boot from a half-written one.
 _ENABLE_MEMORY: Final = rf"""set -e
 sed -e '1s/ *cgroup_disable=memory\( \|[[:space:]]*$\)/\1/' -e '1s/ *{_MEMORY_ON}//g' \
-    -e '1s/ *cgroup_memory=[01]//g' -e '1s/[[:space:]]*$/ {_MEMORY_WORDS}/' "$file" >"$file.new"
+    -e '1s/ *cgroup_memory=[01]//g' -e '1s/[[:space:]]*$/ {_MEMORY_PARAMETERS}/' "$file" >"$file.new"
 [ -e "$file.before-orchestra" ] || cp "$file" "$file.before-orchestra"
 sync "$file.new"
 mv "$file.new" "$file"
 sync "$file" "$(dirname "$file")"
 """
+# The command that installs nft, by package manager.
 _INSTALL_NFT: Final = {
     "apt-get": "apt-get update && apt-get install -y nftables",
     "dnf": "dnf install -y nftables",
@@ -33,104 +41,111 @@ _INSTALL_NFT: Final = {
 }
 
 
-def host_findings(facts: Facts, purpose: Purpose) -> list[Finding]:
-    """Returns the faults that keep a machine from serving its purpose well, the fatal ones first."""
+def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]:
+    """Returns the problems that keep a machine from working well in its roles, the fatal ones first."""
     if not purpose.roles:
         return []
     if facts.system != "Linux":
         problem = f"the machine runs {facts.system}, and masters and agents need Linux"
-        return [Finding(problem, "use a virtual machine with Linux", True)]
-    found = [*_ports(facts, purpose), *_data(facts, purpose), *own_clock(facts, MASTER in purpose.roles)]
-    found += _advertised(facts, purpose)
+        return [Finding(problem, "use a virtual machine with Linux", is_fatal=True)]
+    found = [
+        *_port_findings(facts, purpose),
+        *_data_disk_findings(facts, purpose),
+        *own_clock_findings(facts, MASTER in purpose.roles),
+    ]
+    found += _advertised_address_findings(facts, purpose)
     if AGENT in purpose.roles:
-        found += [*_architecture(facts), *_control_groups(facts)]
+        found += [*_architecture_findings(facts), *_cgroup_findings(facts)]
     if purpose.has_pod_network:
-        found += [*_network_tools(facts), *_forwarding(facts)]
+        found += [*_network_tool_findings(facts), *_firewall_findings(facts)]
     return worst_first(found)
 
 
-def _advertised(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
+def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
-    if facts.lacks(address):
+    if facts.lacks_address(address):
         yield Finding(
             f"the master advertises {address}, but the machine has {facts.address}",
             "run `orchestra fleet up` in a fleet, or correct --advertise unless a router translates it",
-            False,
+            is_fatal=False,
         )
 
 
-def _architecture(facts: Facts) -> Iterator[Finding]:
+def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
     if facts.kernel_arch in ("aarch64", "x86_64") and facts.user_arch != facts.kernel_arch:
         yield Finding(
             f"the kernel is {facts.kernel_arch} but the programs are {facts.user_arch}, "
             "and many images have no build for 32 bits",
             "install the 64-bit edition of the operating system",
-            False,
+            is_fatal=False,
         )
 
 
-def _control_groups(facts: Facts) -> Iterator[Finding]:
+def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
     missing = [name for name in ("cpu", "memory", "pids") if name not in facts.controllers]
     if len(missing) == 3:
         yield Finding(
             "no control groups are available, so pods' limits do not hold",
             "mount them at each boot: `mount -t cgroup2 none /sys/fs/cgroup` "
             "(OpenRC: `rc-update add cgroups`)",
-            False,
+            is_fatal=False,
         )
         return
     for name in missing:
         problem = f"the kernel's {name} controller is off, so limits on {name} do not hold"
         if name == "memory":
             problem = "the kernel's memory controller is off, so a pod can pass its limit before it is ended"
-        if name == "memory" and facts.boot_file and _MEMORY_ON not in facts.kernel_line:
-            remedy = f"add `{_MEMORY_WORDS}` to the first line of {facts.boot_file}, and reboot"
-            if _MEMORY_ON in facts.boot_line:
+        if name == "memory" and facts.boot_file and _MEMORY_ON not in facts.kernel_cmdline:
+            remedy = f"add `{_MEMORY_PARAMETERS}` to the first line of {facts.boot_file}, and reboot"
+            if _MEMORY_ON in facts.boot_cmdline:
                 remedy = f"reboot: {facts.boot_file} switches it on already"
             fix = f"file={shlex.quote(facts.boot_file)}\n{_ENABLE_MEMORY}"
-            yield Finding(problem, remedy, False, fix, needs_reboot=True)
-        elif f"cgroup_disable={name}" in facts.kernel_line:
+            yield Finding(problem, remedy, is_fatal=False, fix=fix, needs_reboot=True)
+        elif f"cgroup_disable={name}" in facts.kernel_cmdline:
             remedy = f"take `cgroup_disable={name}` off the kernel's command line, and reboot"
-            yield Finding(problem, remedy, False)
+            yield Finding(problem, remedy, is_fatal=False)
         else:
-            yield Finding(problem, "boot a kernel that has it, or delegate it if this is a container", False)
-
-
-def _ports(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
-    for port in purpose.new_ports:
-        holder = facts.ports.get((port.protocol, port.number))
-        if holder is None:
-            continue
-        problem = f"{holder or 'something else'} has {port}, which {port.use} needs"
-        if port == TUNNEL:
-            # Nodes on one network need no tunnel, and the kernel's tunnels can share the port.
-            remedy = (
-                "stop that program" if holder else "look for another tunnel: `ip -d link show type vxlan`"
+            yield Finding(
+                problem, "boot a kernel that has it, or delegate it if this is a container", is_fatal=False
             )
-            yield Finding(problem, remedy, False)
+
+
+def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+    for port in purpose.ports_to_be_bound:
+        program = facts.ports.get((port.protocol, port.number))
+        if program is None:
+            continue
+        # An empty name means that the port is in use, but its program is unknown.
+        problem = f"{program or 'something else'} has {port}, which {port.use} needs"
+        if port == VXLAN_PORT:
+            # This is not fatal: nodes on one network need no VXLAN, and VXLAN devices can share the port.
+            remedy = (
+                "stop that program" if program else "look for another tunnel: `ip -d link show type vxlan`"
+            )
+            yield Finding(problem, remedy, is_fatal=False)
         else:
-            flag = "--listen" if port == purpose.api else "--peer-listen"
-            which = "that program" if holder else "the program (`ss -ltnp` as root names it)"
-            yield Finding(problem, f"stop {which}, or give the master another {flag}", True)
+            flag = "--listen" if port == purpose.api_port else "--peer-listen"
+            which = "that program" if program else "the program (`ss -ltnp` as root names it)"
+            yield Finding(problem, f"stop {which}, or give the master another {flag}", is_fatal=True)
 
 
-def unwritable(disk: Disk, needed_bytes: int) -> Finding | None:
+def unwritable_disk_finding(disk: DiskFacts, needed_bytes: int) -> Finding | None:
     """Returns a finding if `needed_bytes` cannot be written to a disk.
 
-    The finding names the disk and not a folder, so folders on one disk give equal findings.
+    The finding names the disk and not a folder, so that it is reported only once for folders on one disk.
     """
-    named = f"the disk at {disk.mount}"
+    disk_name = f"the disk at {disk.mount}"
     mount = shlex.quote(disk.mount)
     if "ro" in disk.options:
         remedy = f"look for disk errors in `dmesg`; if there are none: `mount -o remount,rw {mount}`"
-        return Finding(f"{named} is read-only", remedy, True)
+        return Finding(f"{disk_name} is read-only", remedy, is_fatal=True)
     if not disk.has_inodes:
         remedy = f"delete files: `du -x --inodes -d2 {mount}` shows where most are"
-        return Finding(f"{named} has no inode left for a new file", remedy, True)
-    return _short(disk, is_fatal=True) if disk.free_bytes < needed_bytes else None
+        return Finding(f"{disk_name} has no inode left for a new file", remedy, is_fatal=True)
+    return _low_space_finding(disk, is_fatal=True) if disk.free_bytes < needed_bytes else None
 
 
-def _short(disk: Disk, *, is_fatal: bool) -> Finding:
+def _low_space_finding(disk: DiskFacts, *, is_fatal: bool) -> Finding:
     return Finding(
         f"the disk at {disk.mount} has only {disk.free_bytes // MIB} MiB free",
         f"make room for 1 GiB or more: `du -xh -d2 {shlex.quote(disk.mount)}` shows what takes it",
@@ -138,54 +153,60 @@ def _short(disk: Disk, *, is_fatal: bool) -> Finding:
     )
 
 
-def _data(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
-    disks = {role: disk for role in sorted(purpose.roles) if (disk := facts.disks.get(purpose.data(role)))}
-    for disk in {disk.mount: disk for disk in disks.values()}.values():
-        if finding := unwritable(disk, _DATA_BYTES_MIN):
+def _data_disk_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+    """Yields the problems of the disks that hold the roles' data directories."""
+    disks = {
+        role: disk for role in sorted(purpose.roles) if (disk := facts.disks.get(purpose.data_dir(role)))
+    }
+    by_mount_point = {disk.mount: disk for disk in disks.values()}
+    for disk in by_mount_point.values():
+        if finding := unwritable_disk_finding(disk, _DATA_BYTES_MIN):
             yield finding
-        elif disk.free_bytes < _DATA_BYTES_AMPLE:
-            yield _short(disk, is_fatal=False)
+        elif disk.free_bytes < _DATA_BYTES_RECOMMENDED:
+            yield _low_space_finding(disk, is_fatal=False)
     if MASTER in disks and "tmpfs" in disks[MASTER].options:
-        problem = f"{purpose.data(MASTER)} is in memory, so the master loses its store at each reboot"
-        yield Finding(problem, "mount a disk there", False)
+        problem = f"{purpose.data_dir(MASTER)} is in memory, so the master loses its store at each reboot"
+        yield Finding(problem, "mount a disk there", is_fatal=False)
 
 
-def missing_nft(facts: Facts) -> Iterator[Finding]:
+def missing_nft_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields a finding if the machine lacks nft. Its fix installs the package."""
     if "nft" not in facts.programs:
         command = next((line for name, line in _INSTALL_NFT.items() if name in facts.programs), "")
         yield Finding(
             "the program nft is missing, so pods get no addresses of their own",
             "install the package nftables, and restart the agent if it runs",
-            False,
-            command and f"export DEBIAN_FRONTEND=noninteractive; {command}",
+            is_fatal=False,
+            fix=f"export DEBIAN_FRONTEND=noninteractive; {command}" if command else "",
         )
 
 
-def _network_tools(facts: Facts) -> Iterator[Finding]:
-    yield from missing_nft(facts)
+def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
+    yield from missing_nft_findings(facts)
     if facts.missing_modules:
+        # The netfilter queue modules only serve to hold connections to workloads that are scaled to zero.
         only_queues = all(name.endswith("_queue") for name in facts.missing_modules)
-        user = "scaling to zero" if only_queues else "the pod network"
+        feature = "scaling to zero" if only_queues else "the pod network"
         yield Finding(
-            f"the kernel lacks modules that {user} uses: {', '.join(facts.missing_modules)}",
+            f"the kernel lacks modules that {feature} uses: {', '.join(facts.missing_modules)}",
             "install the kernel's extra modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi)",
-            False,
+            is_fatal=False,
         )
 
 
-def _forwarding(facts: Facts) -> Iterator[Finding]:
-    # The agent itself opens the chains of iptables, which are also those of Docker and ufw.
+def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
+    """Yields a finding for each firewall tool whose rules drop pods' packets."""
+    # Chains of iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
     closed = [
-        each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.knows_pods
+        each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
     ]
     for owner in dict.fromkeys(each.owner for each in closed):
         chains = [each for each in closed if each.owner == owner]
-        commands = "; ".join(dict.fromkeys(line for each in chains for line in accepting_pods(each)))
+        commands = "; ".join(dict.fromkeys(line for each in chains for line in accept_pods_commands(each)))
         what = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
         when = "" if owner == "firewalld" else " now and at each boot"
         yield Finding(
             f"{owner} drops {what} packets, so pods get no addresses of their own",
             f"run `{commands}`{when}, and restart the agent if it runs",
-            False,
+            is_fatal=False,
         )

@@ -1,7 +1,12 @@
-"""Tries ports between hosts. Its source is sent to them, and runs on any Python from 3.6 on.
+"""A standalone program that tests whether hosts reach each other's ports, for `orchestra fleet up`.
 
-Arguments: a step of `STEPS`, a token that names this run, and the step's input as JSON. It prints JSON.
-No verdict depends on a process being quick: the kernel accepts connections, and queues datagrams.
+Its source is sent to each host over SSH, so it imports nothing of Orchestra, and must run on Python 3.6. It
+is
+run in three steps: "listen" on the target hosts, "dial" on the source hosts, and "stop" on the targets again.
+
+Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
+prints the step's result as JSON. A slow listener does not change the result, because the kernel accepts
+connections and queues datagrams for it.
 """
 
 import contextlib
@@ -12,41 +17,44 @@ import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
-# A listener ends by itself if its caller has gone.
-_LIFE_SECONDS = 120
-# Long enough for a lost SYN to be sent again twice.
-_PATIENCE_SECONDS = 5
+# A listener exits by itself after this long, in case the step "stop" never comes.
+_LISTENER_SECONDS_MAX = 120
+# How long to try one target. That is long enough for a lost SYN to be retransmitted twice.
+_DIAL_SECONDS = 5
+# How many datagrams are sent to a UDP target within that time.
 _DATAGRAMS = 10
-_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
+_SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 
-def _bound(protocol: str, number: int) -> socket.socket:
+def _bound_socket(protocol: str, number: int) -> socket.socket:
+    """Returns a socket that is bound to the port on all addresses, for IPv4 and, if possible, IPv6."""
     try:
-        made = socket.socket(socket.AF_INET6, _KINDS[protocol])
-        made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock = socket.socket(socket.AF_INET6, _SOCKET_TYPES[protocol])
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     except OSError:
-        made = socket.socket(socket.AF_INET, _KINDS[protocol])
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, protocol == "tcp")
-    made.bind(("", number))
+        sock = socket.socket(socket.AF_INET, _SOCKET_TYPES[protocol])
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, protocol == "tcp")
+    sock.bind(("", number))
     if protocol == "tcp":
-        made.listen(4096)
-    return made
+        sock.listen(4096)
+    return sock
 
 
-def listen(token: str, ports: Any) -> Any:
-    """Forks a process that listens on the ports. Returns for each [protocol, number] whether it is bound."""
+def listen(token: str, ports: "list[tuple[str, int]]") -> "list[bool]":
+    """Forks a process that listens on the ports. Returns for each (protocol, number) whether it was bound."""
+    # The step "stop" finds the listener through this socket, whose name is in the abstract namespace.
     control = socket.socket(socket.AF_UNIX)
     control.bind("\0" + token)
     control.listen(1)
     sockets = {}
     for protocol, number in ports:
-        # The result says that the port is taken.
+        # A port that is in use is reported as False.
         with contextlib.suppress(OSError):
-            sockets[protocol, number] = _bound(protocol, number)
+            sockets[protocol, number] = _bound_socket(protocol, number)
     if os.fork():
         return [tuple(port) in sockets for port in ports]
+    # The child detaches from the SSH session, so that the session can end.
     os.setsid()
     for stream in range(3):
         os.dup2(os.open(os.devnull, os.O_RDWR), stream)
@@ -55,26 +63,27 @@ def listen(token: str, ports: Any) -> Any:
 
 
 def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -> None:
-    has_heard = False
-    end = time.monotonic() + _LIFE_SECONDS
+    """Answers datagrams until the step "stop" connects, and then reports to it whether any has arrived."""
+    has_received = False
+    deadline = time.monotonic() + _LISTENER_SECONDS_MAX
     watched = [each for each in sockets if each.type == socket.SOCK_DGRAM] + [control]
-    while time.monotonic() < end:
+    while time.monotonic() < deadline:
         for ready in select.select(watched, [], [], 1)[0]:
             if ready is control:
                 for each in sockets:
                     each.close()
-                control.accept()[0].sendall(b"1" if has_heard else b"0")
+                control.accept()[0].sendall(b"1" if has_received else b"0")
                 return
             data, sender = ready.recvfrom(256)
             if data == token.encode():
-                has_heard = True
-                # The answer only saves the sender its wait.
+                has_received = True
+                # The reply only lets the sender finish early. The step "stop" reports the actual result.
                 with contextlib.suppress(OSError):
                     ready.sendto(b"!", sender)
 
 
-def stop(token: str, _: Any) -> Any:
-    """Ends the listener. Returns whether it received a datagram, or None if it had ended already."""
+def stop(token: str) -> "bool | None":
+    """Stops the listener. Returns whether it has received a datagram, or None if it had exited already."""
     with socket.socket(socket.AF_UNIX) as control:
         try:
             control.connect("\0" + token)
@@ -83,29 +92,40 @@ def stop(token: str, _: Any) -> Any:
             return None
 
 
-def dial(_: str, targets: Any) -> Any:
-    """Returns "open", "refused" or "lost" for each [protocol, address, number, its listener's token]."""
+def dial(targets: "list[tuple[str, str, int, str]]") -> "list[str]":
+    """Tests each target, and returns "open", "refused" or "lost" (no answer) for it.
+
+    A target consists of the protocol, the address, the port, and the token of the listener there.
+    """
     with ThreadPoolExecutor(16) as threads:
-        return list(threads.map(lambda target: _try(*target), targets))
+        return list(threads.map(lambda target: _dial_one(*target), targets))
 
 
-def _try(protocol: str, address: str, number: int, token: str) -> str:
+def _dial_one(protocol: str, address: str, number: int, token: str) -> str:
     try:
         if protocol == "tcp":
-            socket.create_connection((address, number), _PATIENCE_SECONDS).close()
+            socket.create_connection((address, number), _DIAL_SECONDS).close()
             return "open"
-        family, kind, _, _, place = socket.getaddrinfo(address, number, type=socket.SOCK_DGRAM)[0]
+        family, kind, _, _, socket_address = socket.getaddrinfo(address, number, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind) as sender:
             for _ in range(_DATAGRAMS):
-                sender.sendto(token.encode(), place)
-                if select.select([sender], [], [], _PATIENCE_SECONDS / _DATAGRAMS)[0]:
+                sender.sendto(token.encode(), socket_address)
+                if select.select([sender], [], [], _DIAL_SECONDS / _DATAGRAMS)[0]:
                     return "open"
     except OSError as error:
         return "refused" if isinstance(error, ConnectionRefusedError) else "lost"
     return "lost"
 
 
-STEPS = {"listen": listen, "dial": dial, "stop": stop}
+def run_step(step: str, token: str, step_input: str) -> object:
+    """Runs the named step with its input in JSON, and returns its result."""
+    if step == "listen":
+        return listen(token, json.loads(step_input))
+    if step == "dial":
+        return dial(json.loads(step_input))
+    return stop(token)
+
 
 if __name__ == "__main__":
-    print("\n" + json.dumps(STEPS[sys.argv[1]](sys.argv[2], json.loads(sys.argv[3]))))
+    # The result gets a line of its own, whatever the host has printed before it.
+    print("\n" + json.dumps(run_step(*sys.argv[1:])))

@@ -1,4 +1,8 @@
-"""Defines Purpose, which says what a machine is meant to run and so what counts as a fault there."""
+"""Describes what a machine is meant to run, and so which ports and folders have to be checked on it.
+
+A machine has the role "master" (control plane), the role "agent" (node), or both. `orchestra doctor` derives
+the roles from the local processes and configuration files, and `orchestra fleet up` from its inventory.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -9,66 +13,75 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, INSTALL_DIR, MASTER
 
 
-class Port(NamedTuple):
+class RolePort(NamedTuple):
     """A port that a role listens on."""
 
     protocol: str
     number: int
     role: str
+    # What the port is for, in words that fit the message "..., which USE needs".
     use: str
 
     def __str__(self) -> str:
         return f"{self.protocol.upper()} port {self.number}"
 
 
-TUNNEL: Final = Port("udp", 4789, AGENT, "the pods' VXLAN tunnel")
+VXLAN_PORT: Final = RolePort("udp", 4789, AGENT, "the pods' VXLAN tunnel")
+# The ports on which a node's HAProxy serves the routes of Ingresses and Gateways.
 WEB_PORTS: Final = (
-    Port("tcp", 80, AGENT, "the proxy of routes"),
-    Port("tcp", 443, AGENT, "the proxy of routes"),
+    RolePort("tcp", 80, AGENT, "the proxy of routes"),
+    RolePort("tcp", 443, AGENT, "the proxy of routes"),
 )
 
 
 @dataclass(frozen=True)
-class Purpose:
+class MachinePurpose:
     """The roles that a machine is meant to have, and their flags."""
 
     roles: frozenset[str] = frozenset((MASTER, AGENT))
-    # The roles that are installed already, so that it is no fault if their ports are in use.
+    # The roles that are installed already. It is not a problem if their ports are in use.
     installed: frozenset[str] = frozenset()
-    # The flags of each role, by name.
+    # The values of the flags, by role and by the flag's name without dashes in front.
     flags: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
 
     def flag(self, role: str, name: str) -> str:
+        """Returns the value of a role's flag, or "" if it is not set."""
         return str(self.flags.get(role, {}).get(name) or "")
 
     @property
-    def api(self) -> Port:
+    def api_port(self) -> RolePort:
         return self._master_port("listen", API_PORT, "the master's API")
 
     @property
-    def peer(self) -> Port:
+    def peer_port(self) -> RolePort:
         return self._master_port("peer-listen", PEER_PORT, "the traffic between masters")
 
-    def _master_port(self, flag: str, default: int, use: str) -> Port:
+    def _master_port(self, flag: str, default: int, use: str) -> RolePort:
+        """Returns the port of the master's HOST:PORT flag, or the default if the flag has no valid port."""
         number = self.flag(MASTER, flag).rpartition(":")[2]
         is_port = number.isdecimal() and 0 < int(number) < 1 << 16
-        return Port("tcp", int(number) if is_port else default, MASTER, use)
+        return RolePort("tcp", int(number) if is_port else default, MASTER, use)
 
     @property
     def has_pod_network(self) -> bool:
+        """Whether the machine is a node whose pods get their own addresses, instead of the host's network."""
         return AGENT in self.roles and self.flag(AGENT, "network") != "host"
 
     @property
-    def new_ports(self) -> list[Port]:
+    def ports_to_be_bound(self) -> list[RolePort]:
         """The ports of the roles that are not installed yet, which have to be free."""
-        ports = (self.api, self.peer, TUNNEL) if self.has_pod_network else (self.api, self.peer)
+        ports = (
+            (self.api_port, self.peer_port, VXLAN_PORT)
+            if self.has_pod_network
+            else (self.api_port, self.peer_port)
+        )
         return [port for port in ports if port.role in self.roles - self.installed]
 
-    def data(self, role: str) -> str:
+    def data_dir(self, role: str) -> str:
         """Returns the data directory of a role."""
         return self.flag(role, "data-dir") or DATA_DIRS[role]
 
     @property
     def folders(self) -> tuple[str, ...]:
-        """The folders whose disks the doctor examines."""
-        return (INSTALL_DIR, self.data(MASTER), self.data(AGENT))
+        """The folders whose disks are checked: where Orchestra is installed, and the data directories."""
+        return (INSTALL_DIR, self.data_dir(MASTER), self.data_dir(AGENT))

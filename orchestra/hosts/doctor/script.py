@@ -1,16 +1,22 @@
-"""The POSIX sh script that prints a machine's facts, as lines of `KEY VALUE`.
+"""The POSIX sh script that prints a machine's facts, as lines of `KEY VALUE`. A key may repeat.
 
-It needs no Python and no root, and changes nothing. What it cannot read, it leaves out.
-Arguments: the value of SSH_CONNECTION, which sudo does not pass on, and then the folders to measure.
+`orchestra doctor` runs it locally, and `orchestra fleet` runs it on each host over SSH. `facts.py` parses the
+output, and explains each fact. The script needs neither Python nor root, changes nothing, and omits the facts
+that it cannot read.
+
+Its first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the folders
+whose file systems are to be measured.
 """
 
-SCRIPT = r"""
+FACTS_SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/local/bin:/usr/sbin:/sbin"
 exec 2>/dev/null </dev/null
+# `say KEY VALUE` prints one fact. `each KEY` prints one fact for each line of its input.
 say() { printf '%s %s\n' "$1" "$2"; }
 each() { while read -r line || [ -n "$line" ]; do say "$1" "$line"; done; }
 has() { command -v "$1" >/dev/null; }
 
+# The system. The first, empty line separates the facts from any login banner.
 echo
 say clock "$(date +%s)"
 say ssh "$1"
@@ -20,6 +26,7 @@ say uname "$(uname -snm)"
 each boot_id </proc/sys/kernel/random/boot_id
 od -An -v -tx1 -N20 /bin/sh | each elf
 say libc "$(getconf GNU_LIBC_VERSION || ldd --version 2>&1 | head -n 2 | tr '\n' ' ')"
+# List Pythons until one is new enough for Orchestra.
 for name in /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
     has "$name" && "$name" -IS -c 'import sys
 print("python %d.%d.%d " % sys.version_info[:3] + sys.executable)
@@ -27,17 +34,21 @@ sys.exit(sys.version_info < (3, 11))' && break
 done
 for name in nft apt-get dnf apk; do has "$name" && say program "$name"; done
 
+# The network. "address" lists the addresses of the default route's device first, and "own" lists all.
 for family in -4 -6; do
     device=$(ip $family route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
     [ -n "$device" ] && ip -o $family address show dev "$device" scope global
 done | sed -n 's/.* inet6* \([^ /]*\).*/address \1/p'
 for address in $(hostname -I); do say address "$address"; done
 ip -o address show scope global | sed -n 's/.* inet6* \([^ /]*\).*/own \1/p' | head -n 1000
+# The routes to pods, whose devices are named orch*, are omitted.
 grep -v '^orch' /proc/net/route | head -n 1000 | each route
+# In /proc/net, state 0A is a listening TCP socket, and 07 is an unconnected UDP socket.
 awk 'FILENAME ~ /tcp/ && $4 == "0A" { print "port tcp", $2 }
     FILENAME ~ /udp/ && $4 == "07" { print "port udp", $2 }' /proc/net/tcp* /proc/net/udp /proc/net/udp?
 ss -Hlntup | head -n 1000 | each socket
 
+# The kernel: its cgroup controllers, its command line, and the modules that pod networking needs.
 grep -E '^[^ ]+ [^ ]+ cgroup2? ' /proc/mounts | while read -r _ point kind options _; do
     [ -e "$point/cgroup.procs" ] || continue
     [ "$kind" = cgroup ] || options=$(cat "$point/cgroup.controllers")
@@ -58,22 +69,28 @@ if has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
     module nft_queue || { module nft_compat && module xt_NFQUEUE; } || say no_module nft_queue
 fi
 
+# The clock. "written" is a time at which the system is known to have existed.
 say written "$(date -r /etc/passwd +%s)"
 [ -d /run/systemd/system ] && timeout 10 timedatectl show | each time
 
+# The file system of each folder, or of its nearest parent that exists.
 for folder; do
-    there=$folder
-    until [ -d "$there" ] || [ "$there" = . ]; do there=$(dirname -- "$there"); done
-    point=$(df -P -- "$there" | sed -n '2{s/^[^%]*% *//; s/\\/\\134/g; s/ /\\040/g; p;}')
+    existing=$folder
+    until [ -d "$existing" ] || [ "$existing" = . ]; do existing=$(dirname -- "$existing"); done
+    point=$(df -P -- "$existing" | sed -n '2{s/^[^%]*% *//; s/\\/\\134/g; s/ /\\040/g; p;}')
     mount=$(point=$point awk -F '[ ]' '$2 == ENVIRON["point"] { print $3 "," $4 }' /proc/mounts | tail -n 1)
-    room=$(stat -f -c '%S %b %a %c %d' -- "$there") && say disk "$room ${mount:--} ${point:-/} $folder"
+    # The block size, the total and the available blocks, and the total and the free inodes.
+    usage=$(stat -f -c '%S %b %a %c %d' -- "$existing") &&
+        say disk "$usage ${mount:--} ${point:-/} $folder"
 done
 
+# The firewall, without Orchestra's own tables. iptables is read only for rules that nft does not show.
 nft -s -t list ruleset | sed '/^table [^ ]* orchestra-/,/^}/d' | head -n 20000 | each nft
 if grep -q filter /proc/net/ip_tables_names; then
     iptables-legacy-save || iptables-save
 elif ! has nft; then
     iptables-save
 fi | sed -n '/^\*filter/,/^COMMIT/p' | head -n 20000 | each iptables
+# This last line proves that the script has run to its end.
 say end yes
 """

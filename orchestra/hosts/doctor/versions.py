@@ -1,4 +1,4 @@
-"""Finds masters, nodes and commands whose versions differ."""
+"""The check of `orchestra doctor` that masters, nodes and the command line all run one Orchestra version."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,20 +8,25 @@ from orchestra.objects.findings.finding import Finding, some
 from orchestra.pb import core
 
 
-def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.Node]) -> Iterator[Finding]:
+def version_findings(
+    cli_version: str, masters: Mapping[str, str], nodes: Sequence[core.Node]
+) -> Iterator[Finding]:
     """Yields a finding if the masters, the nodes and this command do not all have the same version.
 
-    `own` is this command's version, and `masters` maps each master's name to its version.
+    `cli_version` is this command's version, and `masters` maps each master's name to its version.
     """
-    users = defaultdict(list)
+    # The masters and nodes that run each version, by that version.
+    by_version = defaultdict(list)
     for name, version in masters.items():
-        users[version].append(f"master {name}")
+        by_version[version].append(f"master {name}")
     for node in nodes:
         if version := release_in(node.status.nodeInfo.kubeletVersion):
-            users[version].append(f"node {node.metadata.name}")
-    if len(users) > 1:
-        listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(users.items()))
-        yield Finding(f"versions differ: {listed}", "finish the upgrade: `orchestra fleet upgrade`", False)
-    elif users and own not in users:
-        problem = f"this command has version {own}, and the cluster has {next(iter(users))}"
-        yield Finding(problem, "upgrade the older one", False)
+            by_version[version].append(f"node {node.metadata.name}")
+    if len(by_version) > 1:
+        listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(by_version.items()))
+        yield Finding(
+            f"versions differ: {listed}", "finish the upgrade: `orchestra fleet upgrade`", is_fatal=False
+        )
+    elif by_version and cli_version not in by_version:
+        problem = f"this command has version {cli_version}, and the cluster has {next(iter(by_version))}"
+        yield Finding(problem, "upgrade the older one", is_fatal=False)

@@ -11,7 +11,7 @@ from typing import Final
 from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
-from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import checks
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.files import Host
@@ -72,7 +72,7 @@ class Remote:
     progress: Progress
     # The time limit of each step.
     seconds: float
-    facts: Facts = field(default_factory=Facts)
+    facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installed = field(default_factory=Installed)
     # Why the command has given up on this host, or "" if it has not.
     failure: str = ""
@@ -90,14 +90,16 @@ class Remote:
     @property
     def address(self) -> str:
         """The address at which the other hosts reach this one."""
-        kept = "" if self.facts.lacks(self.installed.address) else self.installed.address
+        kept = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or kept or self.facts.address
 
     @property
     def has_moved(self) -> bool:
         """Whether the host's master advertises an address that the machine has lost."""
         former = self.installed.address
-        return self.installed.has_joined(MASTER) and self.facts.lacks(former) and former != self.address
+        return (
+            self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
+        )
 
     def wanted(self, role: str) -> Settings:
         """Returns the settings that the inventory gives one of the host's roles."""

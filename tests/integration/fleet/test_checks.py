@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from orchestra.hosts.doctor.host import host_findings
-from orchestra.hosts.doctor.purpose import Purpose
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.checks import Candidate, examine, gather
 from orchestra.hosts.fleet.inventory.files import parse_hosts
 from orchestra.hosts.fleet.ssh.shell import Ssh
@@ -33,7 +33,7 @@ async def examined(
         for shell, own in zip(shells, facts, strict=True)
     ]
     return [
-        [each for each in found if each not in host_findings(own, Purpose())]
+        [each for each in found if each not in host_findings(own, MachinePurpose())]
         for own, found in zip(facts, await examine(hosts), strict=True)
     ]
 

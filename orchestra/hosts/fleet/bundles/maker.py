@@ -9,7 +9,7 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
-from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import pythons, wheels
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, pack
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
@@ -50,7 +50,7 @@ class Bundles:
         """Returns the release's name: its version and a hash of its content, the same on all platforms."""
         return (await self._read()).release
 
-    async def for_host(self, facts: Facts) -> Bundle:
+    async def for_host(self, facts: MachineFacts) -> Bundle:
         has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST
         platform = _platform_of(facts, has_python)
         key = platform, has_python
@@ -111,7 +111,7 @@ class Bundles:
             raise OrchestraError(f"cannot make a bundle: {where}{error.strerror or error}") from error
 
 
-def _platform_of(facts: Facts, has_python: bool) -> Platform:
+def _platform_of(facts: MachineFacts, has_python: bool) -> Platform:
     if facts.libc not in ("glibc", "musl") or len(facts.libc_version) < 2:
         raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
     if not has_python and not pythons.can_bring(facts.user_arch, facts.libc, facts.libc_version):

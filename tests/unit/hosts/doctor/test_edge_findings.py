@@ -1,8 +1,8 @@
 """What the doctor says of routes and network policies."""
 
 from orchestra.hosts.doctor import edge
-from orchestra.hosts.doctor.facts import Facts
-from orchestra.hosts.doctor.firewalls import firewalls_of
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.firewalls import find_dropping_chains
 from orchestra.pb import core
 
 
@@ -26,10 +26,13 @@ def event(revision, about, reason, kind="Warning"):
 def test_another_program_or_a_firewall_has_the_web_ports():
     def closed(*rules):
         chain = ["table inet mine {", "chain in {", "type filter hook input priority 0; policy drop;", *rules]
-        return [each.remedy for each in edge.web_port_findings(Facts(firewalls=firewalls_of(chain, [])))]
+        return [
+            each.remedy
+            for each in edge.web_port_findings(MachineFacts(firewalls=find_dropping_chains(chain, [])))
+        ]
 
     ports = {("tcp", 80): "nginx (pid 7)", ("tcp", 443): "haproxy (pid 8)"}
-    assert problems(edge.web_port_findings(Facts(ports=ports))) == [
+    assert problems(edge.web_port_findings(MachineFacts(ports=ports))) == [
         "nginx (pid 7) has TCP port 80, which the proxy of routes needs"
     ]
     assert closed("tcp dport { 22, 80, 400-500 } accept") == []

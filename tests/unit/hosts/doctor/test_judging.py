@@ -7,26 +7,32 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.facts import Facts, Offset, parse_facts
-from orchestra.hosts.doctor.firewalls import firewalls_of
-from orchestra.hosts.doctor.group import Path, Peer, blocked_findings, group_findings, paths_to_try
+from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts, parse_facts
+from orchestra.hosts.doctor.firewalls import find_dropping_chains
+from orchestra.hosts.doctor.group import (
+    ExaminedHost,
+    ProbePath,
+    between_hosts_findings,
+    blocked_port_findings,
+    paths_to_probe,
+)
 from orchestra.hosts.doctor.host import host_findings
-from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
+from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.fleet.checks import obstacles
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings import cluster
 from orchestra.pb import core
 
-BOTH, NODE = Purpose(), Purpose(frozenset([AGENT]))
+BOTH, NODE = MachinePurpose(), MachinePurpose(frozenset([AGENT]))
 
 
-def read(lines: str = "", clock: int = 0, asked: float = 0, answered: float = 0) -> Facts:
+def read(lines: str = "", clock: int = 0, asked: float = 0, answered: float = 0) -> MachineFacts:
     healthy = "uname Linux pi aarch64\nprogram nft\ncontrollers cpu memory pids"
     return parse_facts(f"Welcome!\nclock {clock}\n{healthy}\n{lines}\nend yes", asked, answered)
 
 
-def peer(number: int, purpose: Purpose = BOTH, **facts) -> Peer:
-    return Peer(f"pi{number}", f"10.0.0.{number}", Facts(**facts), purpose)
+def peer(number: int, purpose: MachinePurpose = BOTH, **facts) -> ExaminedHost:
+    return ExaminedHost(f"pi{number}", f"10.0.0.{number}", MachineFacts(**facts), purpose)
 
 
 @pytest.mark.parametrize(
@@ -61,18 +67,18 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("elf" + " 00" * 18 + " 28 00", NODE, "programs are armv7l"),
         ("no_module vxlan", NODE, "linux-modules-extra"),
         ("no_module nft_queue", NODE, "scaling to zero uses: nft_queue"),
-        ("no_module vxlan", Purpose(flags={AGENT: {"network": "host"}}), ""),
+        ("no_module vxlan", MachinePurpose(flags={AGENT: {"network": "host"}}), ""),
         ("port tcp 00:1B9E", BOTH, "TCP port 7070"),
         ("port tcp 00:1B9E", NODE, ""),
-        ("port tcp 00:1B9E", Purpose(installed=frozenset([MASTER])), ""),
-        ("port tcp 00:1B9E", Purpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
+        ("port tcp 00:1B9E", MachinePurpose(installed=frozenset([MASTER])), ""),
+        ("port tcp 00:1B9E", MachinePurpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
         ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
         ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
         ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, ""),
     ],
 )
-def test_what_is_a_fault_depends_on_the_purpose(lines: str, purpose: Purpose, words: str) -> None:
+def test_what_is_a_fault_depends_on_the_purpose(lines: str, purpose: MachinePurpose, words: str) -> None:
     assert [words in str(each) for each in host_findings(read(lines), purpose)] == [True] * bool(words)
 
 
@@ -82,14 +88,14 @@ def test_firewalld_rejects_by_its_last_rule() -> None:
         "chain filter_FORWARD {",
         "type filter hook forward priority 10; policy accept;",
     ]
-    assert not firewalls_of([*lines, "ct state invalid drop"], [])
-    assert firewalls_of([*lines, "reject with icmpx admin-prohibited"], [])[0].owner == "firewalld"
+    assert not find_dropping_chains([*lines, "ct state invalid drop"], [])
+    assert find_dropping_chains([*lines, "reject with icmpx admin-prohibited"], [])[0].owner == "firewalld"
 
 
 @given(st.lists(st.tuples(st.floats(0, 100), st.floats(0, 100)), min_size=1, max_size=6))
 def test_slow_answers_do_not_make_a_clock_wrong(delays) -> None:
     clocks = [read("", int(there), 0, there + back).clock for there, back in delays]
-    assert not list(group_findings([peer(at, clock=clock) for at, clock in enumerate(clocks)]))
+    assert not list(between_hosts_findings([peer(at, clock=clock) for at, clock in enumerate(clocks)]))
 
 
 @pytest.mark.parametrize(
@@ -97,14 +103,14 @@ def test_slow_answers_do_not_make_a_clock_wrong(delays) -> None:
     [([0, 60, 0], [1]), ([-60, 0], [0]), ([60, 60], []), ([60, 60, 0], [2]), ([60], [0])],
 )
 def test_the_clock_that_differs_from_most_is_wrong(seconds: list[int], wrong: list[int]) -> None:
-    peers = [peer(at, clock=Offset(each, each + 1)) for at, each in enumerate(seconds)]
-    assert [at for at, _ in group_findings(peers)] == wrong
+    peers = [peer(at, clock=ClockOffset(each, each + 1)) for at, each in enumerate(seconds)]
+    assert [at for at, _ in between_hosts_findings(peers)] == wrong
 
 
 def test_paths_grow_with_the_hosts_and_reach_each() -> None:
-    paths = paths_to_try([peer(at, BOTH if at < 3 else NODE) for at in range(200)])
+    paths = paths_to_probe([peer(at, BOTH if at < 3 else NODE) for at in range(200)])
     assert len(paths) < 5 * 200
-    tunnels = [path for path in paths if path.port == TUNNEL]
+    tunnels = [path for path in paths if path.port == VXLAN_PORT]
     assert {path.source for path in tunnels} == {path.target for path in tunnels} == set(range(200))
 
 
@@ -113,10 +119,13 @@ def test_paths_grow_with_the_hosts_and_reach_each() -> None:
     [("10.0.0.0/24", "", False), ("10.0.0.0/24", "vxlan", True), ("10.0.0.2/32", "", True)],
 )
 def test_a_blocked_tunnel_is_fatal_where_it_is_used(network: str, flag: str, is_fatal: bool) -> None:
-    peers = [peer(1, Purpose(flags={AGENT: {"network": flag}})), peer(2, networks=(IPv4Network(network),))]
-    assert [(at, each.is_fatal) for at, each in blocked_findings(peers, [Path(0, 1, TUNNEL)])] == [
-        (1, is_fatal)
+    peers = [
+        peer(1, MachinePurpose(flags={AGENT: {"network": flag}})),
+        peer(2, networks=(IPv4Network(network),)),
     ]
+    assert [
+        (at, each.is_fatal) for at, each in blocked_port_findings(peers, [ProbePath(0, 1, VXLAN_PORT)])
+    ] == [(1, is_fatal)]
 
 
 def test_nodes_with_one_fault_share_a_finding() -> None:

@@ -9,12 +9,12 @@ import pytest
 
 from orchestra import __version__
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.bundles.platform import Platform
 from tests.integration.fleet.wheels import wheel_of, write_wheel
 
-PI = Facts(
+PI = MachineFacts(
     user_arch="aarch64", libc="glibc", libc_version=(2, 36), python="/bin/python3", python_version=(3, 12, 1)
 )
 

@@ -1,7 +1,7 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import labels, plans
 from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.plans import Installed, Member
@@ -131,4 +131,4 @@ def test_a_host_that_is_named_by_a_word_keeps_its_settings():
     ],
 )
 def test_an_address_counts_as_lost_only_if_that_is_certain(address, own, lacks):
-    assert Facts(addresses=frozenset(own)).lacks(address) == lacks
+    assert MachineFacts(addresses=frozenset(own)).lacks_address(address) == lacks
