@@ -1,4 +1,5 @@
-"""Rules about pods that the master, the scheduler and the agent share.
+"""Pure helpers that interpret pods, shared by the masters, the scheduler, the agents and the command line.
 
-Except for the two admissions, which only the master uses, the modules load no kinds: agents import them.
+Each module covers one aspect, such as `resources.py` or `qos.py`. Agents import them, and must start quickly,
+so only `admission/`, which agents do not use, may import `orchestra.objects.kinds`.
 """

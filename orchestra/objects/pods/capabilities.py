@@ -1,4 +1,4 @@
-"""The names of Linux capabilities."""
+"""The names of Linux capabilities, for the agent, which applies them, and for the checks of pod specs."""
 
 # In the kernel's order. Source: capabilities(7).
 CAPABILITIES = (
@@ -12,5 +12,5 @@ CAPABILITIES = (
 
 
 def capability(name: str) -> str:
-    """Normalizes a name: manifests may have `cap_net_admin` or `NET_ADMIN`."""
+    """Normalizes a capability's name: `cap_net_admin` becomes `NET_ADMIN`."""
     return name.upper().removeprefix("CAP_")

@@ -1,10 +1,10 @@
-"""Critical pods, which are evicted and shut down last."""
+"""Identifies critical pods by their priority. When a node shuts down, they are stopped last."""
 
 from typing import Final
 
 from orchestra.pb import core
 
-# The value of system-cluster-critical, the lower of the two system classes.
+# The value of the PriorityClass system-cluster-critical, the lower of the two system classes.
 CRITICAL_PRIORITY: Final = 2_000_000_000
 
 

@@ -1,4 +1,6 @@
-"""A pod's host name, and the limits of its resolv.conf.
+"""Computes a pod's host name, and defines the limits of its resolv.conf.
+
+The agent uses this to write a pod's /etc files, and validation uses it to check `dnsConfig`.
 
 Source: resolv.conf(5), sethostname(2); Kubernetes' MaxDNSNameservers, MaxDNSSearchPaths and
 MaxDNSSearchListChars.
@@ -9,19 +11,21 @@ from orchestra.pb import core
 
 NAMESERVERS_MAX = 3
 SEARCHES_MAX = 32
+# Lengths in characters: of the whole search list, of one domain, and of the kernel's host name.
 SEARCH_LINE_MAX = 2048
 DOMAIN_MAX = 253
 HOSTNAME_MAX = 64
+# The default DNS domain of a cluster.
 DEFAULT_DOMAIN = "cluster.local"
 
 
 def short_name(pod: core.Pod) -> str:
-    """The pod's host name without a domain, cut to the 63 characters of a label."""
+    """Returns the pod's host name without a domain, truncated to the 63 characters of a DNS label."""
     return (pod.spec.hostname or pod.metadata.name)[:63].rstrip("-.")
 
 
 def full_name(pod: core.Pod, domain: str) -> str:
-    """The pod's name in the cluster's DNS, "" if it has no subdomain."""
+    """Returns the pod's fully qualified name in the cluster's `domain`, or "" if it has no subdomain."""
     subdomain = pod.spec.subdomain
     return f"{short_name(pod)}.{subdomain}.{pod.metadata.namespace}.svc.{domain}" if subdomain else ""
 
@@ -32,11 +36,15 @@ def is_hostname(text: str) -> bool:
 
 
 def hostname_of(pod: core.Pod, domain: str) -> str:
-    """Returns what `hostname` prints in the pod: the short name, unless a valid other one is asked for."""
+    """Returns what `hostname` prints in the pod.
+
+    That is the hostnameOverride, or the full name with setHostnameAsFQDN. If the pod asks for neither, or
+    the name is invalid, it is the short name.
+    """
     wanted = pod.spec.hostnameOverride or (full_name(pod, domain) if pod.spec.setHostnameAsFQDN else "")
     return wanted if wanted and is_hostname(wanted) else short_name(pod)
 
 
 def is_word(text: str) -> bool:
-    """Whether a text stays one word in resolv.conf or the hosts file."""
+    """Whether a text is non-empty and has no whitespace, as an entry of resolv.conf or /etc/hosts must."""
     return text.split() == [text]

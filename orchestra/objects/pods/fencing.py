@@ -1,13 +1,15 @@
-"""When pods that must never run twice may be replaced after the loss of their node.
+"""Fencing: keeps a pod that must never run twice from being replaced while it may still be running.
 
-An agent whose lease has ended stops these pods. The lease runs from the last heartbeat that the master
-confirmed. The master waits longer: it counts from the node's loss, which is later, and allows for clocks of
-different speed.
+The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
 
-A pinned pod has its data on one node, so no other node could take it. It needs no lease and runs on without
-masters. In return it is replaced only once its agent has reported its end.
+- "true": the pod runs only while its node's agent holds a lease, which each heartbeat that the master
+  confirms renews. When the lease expires, the agent stops the pod. The master replaces the pod only after
+  that: it counts from the later moment at which it lost the node, and allows for clock drift.
+- "pinned": the pod's data is on one node, so it could not run elsewhere. It needs no lease, and keeps running
+  without masters. It is replaced only after its agent has reported that it has terminated.
+- "false": the pod is not fenced.
 
-Only a deletion that asks for a grace period of 0, as `delete --force` does, gets past either rule.
+Only a deletion with a grace period of 0, such as `delete --force`, bypasses fencing.
 """
 
 from typing import Final
@@ -17,38 +19,48 @@ from orchestra.pb import core
 
 AT_MOST_ONE: Final = "orchestra.dev/at-most-one"
 PINNED: Final = "pinned"
+# The default duration of an agent's lease.
 LEASE_MS: Final = 30_000
-# How much two clocks may differ in speed, and the time to kill the pods.
+# How much faster the master's clock may run than the agent's.
 _RATE_PERCENT: Final = 2
+# The time that the agent gets to kill the pods.
 _MARGIN_NS: Final = 2_000_000_000
 
 
 def at_most_one(pod: core.Pod) -> bool:
-    """Whether the pod runs only while its node has a lease, as its annotation says."""
+    """Whether the pod may run only while its node's agent holds a lease."""
     return pod.metadata.annotations.get(AT_MOST_ONE) == "true"
 
 
 def is_pinned(pod: core.Pod) -> bool:
-    """Whether the pod may run, and no lapse of time proves its end."""
+    """Whether the pod is pinned and has not finished, so that only its agent can confirm its termination."""
     return pod.metadata.annotations.get(AT_MOST_ONE) == PINNED and pod.status.phase not in FINISHED
 
 
 def is_fenced(pod: core.Pod) -> bool:
-    """Whether the pod stays in the store for as long as it may run."""
+    """Whether the pod's object must stay in the store for as long as the pod may be running."""
     return at_most_one(pod) or is_pinned(pod)
 
 
 def fence(pod: core.Pod, *, is_tied: bool) -> None:
-    """Fences a new pod, unless its template has chosen. is_tied: its data is on one node only."""
+    """Annotates a new pod as fenced, unless its template has the annotation.
+
+    `is_tied` says that the pod's data is on one node only.
+    """
     if AT_MOST_ONE not in pod.metadata.annotations:
         pod.metadata.annotations[AT_MOST_ONE] = PINNED if is_tied else "true"
 
 
 def own_grace_seconds(pod: core.Pod) -> int:
-    """The pod's own grace period. With 0, a fenced pod would be removed before its agent has stopped it."""
-    return pod.spec.terminationGracePeriodSeconds or int(is_fenced(pod))
+    """Returns the grace period for a deletion that specifies none.
+
+    For a fenced pod it is at least 1. With 0, the object would be removed before the agent has stopped it.
+    """
+    if pod.spec.terminationGracePeriodSeconds:
+        return pod.spec.terminationGracePeriodSeconds
+    return 1 if is_fenced(pod) else 0
 
 
 def safe_after_ns(lease_ns: int) -> int:
-    """The time from a node's loss until such a pod has certainly stopped."""
+    """Returns how long after the loss of a node the pods that need a lease have certainly stopped."""
     return lease_ns + lease_ns * _RATE_PERCENT // 100 + _MARGIN_NS

@@ -1,15 +1,21 @@
-"""The images that a pod names, and what its status says while they are pulled."""
+"""Helpers for the container images of pods: their names, pull secrets, and the progress of pulls.
+
+The scheduler and the agent look up a pod's images. The command line shows the progress of pulls, which it
+reads from the status message of a waiting container.
+"""
 
 import re
 from typing import Final
 
 from orchestra.pb import core
 
+# The reasons with which a container waits when its image cannot be pulled.
 PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 
 
 def images_of(spec: core.PodSpec) -> list[str]:
-    """Returns the images of a pod's containers and image volumes, as the spec spells them."""
+    """Returns the images of a pod's containers and image volumes, exactly as the spec writes them."""
+    # The scheduler calls this for every pod. A slice is faster to iterate than the repeated field itself.
     found = [each.image for each in spec.containers[:] if each.image]
     if spec.initContainers:
         found += [each.image for each in spec.initContainers if each.image]
@@ -24,11 +30,11 @@ def logins_of(secret: core.Secret) -> list[bytes]:
 
 
 def amount_pulled(arrived: int, total: int) -> str:
-    """Returns a pull's progress as the end of a message, or "" while its total size is unknown."""
+    """Formats a pull's progress in bytes as a suffix for a message. Returns "" if the total is unknown."""
     return f": {arrived / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
 
 
 def megabytes_pulled(message: str) -> float:
-    """Reads from a waiting container's message how many megabytes have arrived. Other messages give 0."""
+    """Parses the megabytes pulled so far from a waiting container's message. Returns 0 for other messages."""
     found = re.fullmatch(r'pulling image "[^"]*": (\d+\.\d) of \d+\.\d MB', message)
     return float(found[1]) if found else 0

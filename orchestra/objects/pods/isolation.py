@@ -1,7 +1,10 @@
-"""Which features of its node's runtime a pod needs.
+"""Decides whether a node's container runtime can provide the isolation that a pod needs.
 
-Checked by the scheduler before it places a pod, and by the agent, for pods that are bound without the
-scheduler.
+Not every node can: a runtime may lack Linux namespaces, and an agent may run without root. Agents publish
+their abilities as node labels. The scheduler checks a pod against these labels, and the agent checks again,
+because a pod can be bound to a node without the scheduler.
+
+A *requirement* is a phrase for error messages, such as "privileged", or "user 1000" for a runAsUser.
 """
 
 from collections.abc import Iterator
@@ -10,30 +13,33 @@ from orchestra.objects.pods.network import is_network_sysctl
 from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.pb import core
 
+# The node label that names the node's runtime.
 RUNTIME_LABEL = "orchestra.dev/runtime"
-# Set on nodes whose agent does not run as root: its user, which containers can run as.
-USER_LABEL = "orchestra.dev/user"
-# Set on such a node if the user has subordinate ids: containers can run as any user below this number.
-IDS_LABEL = "orchestra.dev/user-ids"
-# Set on nodes that can give a pod a user namespace, and how `needs` names that.
-USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
-OWN_USERS = "a user namespace for hostUsers: false"
+# The value of RUNTIME_LABEL for the runtime that isolates containers in Linux namespaces.
 NAMESPACES = "namespaces"
-# The annotation that gives all containers devices of the node; with ".NAME", one container.
+# Set on nodes whose agent does not run as root. The value is the agent's user ID, which containers can use.
+USER_LABEL = "orchestra.dev/user"
+# Set on such a node if the user has subordinate IDs. Containers can run as any user ID below the value.
+IDS_LABEL = "orchestra.dev/user-ids"
+# Set on nodes that can give a pod a user namespace.
+USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
+# The requirement of a pod that needs a user namespace.
+OWN_USERS = "a user namespace for hostUsers: false"
+# The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
 DEVICES = "orchestra.dev/devices"
-# The annotation that asks for the node's files as they change, with the value `live`.
+# The pod annotation that, with the value `live`, lets containers see later changes to the node's files.
 NODE_FILES = "orchestra.dev/node-files"
-# Masters give this annotation to a pod whose namespace enforces a level of Pod Security, and it stays.
+# Admission permanently adds this annotation to a pod whose namespace enforces a Pod Security level.
 CONFINED = "orchestra.dev/pod-security"
 
 
 def is_confined(pod: core.Pod) -> bool:
-    """Whether the pod's node has to keep its files and its network from the pod."""
+    """Whether Pod Security applies to the pod, so that it must not reach its node's files or network."""
     return CONFINED in pod.metadata.annotations
 
 
 def why_own_network(pod: core.Pod) -> str:
-    """What keeps a pod from sharing the network of a node that has no pod network; "" if nothing does."""
+    """Returns why the pod cannot share the host's network where there is no pod network, or "" if it can."""
     if is_confined(pod) and not pod.spec.hostNetwork:
         return "Pod Security"
     sysctls = pod.spec.securityContext.sysctls
@@ -41,9 +47,11 @@ def why_own_network(pod: core.Pod) -> str:
 
 
 def needs(pod: core.Pod) -> tuple[str, ...]:
-    """The pod's fields that need Linux namespaces, and `user ID` for each user that a container runs as."""
-    found = {*_needs(pod.spec), *["the isolation of Pod Security"] * is_confined(pod)}
-    return tuple(sorted(found)) if found else ()
+    """Returns the pod's requirements (see the module's docstring), sorted."""
+    requirements = set(_needs(pod.spec))
+    if is_confined(pod):
+        requirements.add("the isolation of Pod Security")
+    return tuple(sorted(requirements)) if requirements else ()
 
 
 def _needs(spec: core.PodSpec) -> Iterator[str]:
@@ -54,6 +62,7 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
         yield OWN_USERS
     if shared.sysctls:
         yield "sysctls"
+    # A slice is faster to iterate than the repeated field itself.
     for container in spec.initContainers[:] + spec.containers[:]:
         if not container.HasField("securityContext") and not shared.HasField("runAsUser"):
             continue
@@ -69,16 +78,17 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
 
 
 def unmet(needed: tuple[str, ...], runtime: str, user: str, ids: str = "") -> str:
-    """The first need that a node does not meet, or "".
+    """Returns the first requirement that a node does not meet, or "".
 
-    runtime, user, ids: the values of the node's labels, or "". A node without a runtime label is taken to
-    support all.
+    `runtime`, `user` and `ids` are the node's RUNTIME_LABEL, USER_LABEL and IDS_LABEL, or "" if absent.
+    A node without a runtime label is assumed to have Linux namespaces.
     """
-    for need in needed:
-        if need.startswith("user "):
-            is_in_range = ids.isdecimal() and int(need[5:]) < int(ids)
-            if user and need != f"user {user}" and not is_in_range:
-                return f"runAsUser {need[5:]}"
-        elif (runtime and runtime != NAMESPACES) or (need == "privileged" and user):
-            return need
+    for requirement in needed:
+        if requirement.startswith("user "):
+            user_id = requirement.removeprefix("user ")
+            is_in_range = ids.isdecimal() and int(user_id) < int(ids)
+            if user and user_id != user and not is_in_range:
+                return f"runAsUser {user_id}"
+        elif (runtime and runtime != NAMESPACES) or (requirement == "privileged" and user):
+            return requirement
     return ""

@@ -1,4 +1,8 @@
-"""matchLabelKeys and mismatchLabelKeys: selectors that take their values from the labels of their pod."""
+"""Implements matchLabelKeys and mismatchLabelKeys in pod affinity and topology spread constraints.
+
+When a pod is created, the Pod strategy turns each such key into a selector requirement that has the value of
+the pod's own label.
+"""
 
 from collections.abc import Iterator
 
@@ -13,12 +17,15 @@ def affinity_terms(spec: core.PodSpec) -> Iterator[core.PodAffinityTerm]:
 
 
 def add_label_keys(pod: core.Pod) -> None:
-    """Adds to each selector of a new pod a requirement for each of its keys that the pod has as a label."""
+    """Adds to a new pod's selectors the requirements implied by matchLabelKeys and mismatchLabelKeys."""
     labels = pod.metadata.labels
     terms: list[core.PodAffinityTerm | core.TopologySpreadConstraint] = [*affinity_terms(pod.spec)]
     terms += pod.spec.topologySpreadConstraints
     for term in terms:
+        if not term.HasField("labelSelector"):
+            continue
         for operator, field in (("In", "matchLabelKeys"), ("NotIn", "mismatchLabelKeys")):
-            for key in getattr(term, field, ()) if term.HasField("labelSelector") else ():
+            # A topology spread constraint has no mismatchLabelKeys.
+            for key in getattr(term, field, ()):
                 if key in labels:
                     term.labelSelector.matchExpressions.add(key=key, operator=operator, values=[labels[key]])

@@ -1,7 +1,11 @@
-"""A pod's labels as a value that can be hashed, and compared more quickly than protobuf's map."""
+"""Converts a pod's labels to a tuple, which is hashable and faster to compare than protobuf's map.
+
+Controllers use it as the key of their indexes of pods.
+"""
 
 from orchestra.pb import core
 
+# Pairs of key and value, sorted by key.
 Labels = tuple[tuple[str, str], ...]
 
 

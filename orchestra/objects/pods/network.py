@@ -1,47 +1,56 @@
-"""The labels and the condition with which a node says what network it gives its pods."""
+"""The node labels and conditions that describe a node's pod network, and helpers for the ports of pods.
+
+Agents write the labels and conditions. The masters, the scheduler and the command line read them.
+"""
 
 from typing import Final
 
 from orchestra.objects.pods.path_faults import Trouble
 from orchestra.pb import core
 
-# This label says which network the node's agent can give to pods. Agents of version 0.3.0 do not set it.
+# The node label for the kind of network that the agent can give to pods. Agents of version 0.3.0 do not set
+# it.
 NETWORK_LABEL: Final = "orchestra.dev/network"
-# These are the label's values. With PODS, pods have addresses of their own. With VXLAN they have too, but
-# other nodes reach them only through VXLAN. With HOST, pods share the node's network.
+# The label's values. With PODS, each pod has its own address. With VXLAN it has too, but other nodes can
+# reach it only through a VXLAN tunnel. With HOST, pods share the node's network.
 PODS = "pods"
 VXLAN = "vxlan"
 HOST = "host"
-# This condition of a node is True while new pods get addresses of their own, the kernel serves Services, and
-# packets get through.
+# This node condition is True while new pods get their own addresses, the kernel forwards the traffic of
+# Services, and packets reach the other nodes.
 POD_NETWORK: Final = "PodNetwork"
-# Its reason on a node whose firewall has begun to drop pods' packets.
+# The reason of that condition if the node's firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
-# Its reason on an ordinary user's node, whose pod network the machine's own programs do not reach.
+# The reason of that condition on a rootless node, whose pod network is unreachable from the host's programs.
 USER_NAMESPACE: Final = "UserNamespace"
-# The cause in that condition until the node has been able to try.
+# The condition's message has this while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
-# The cause that ordinary users' agents of version 0.4.0 gave. Later ones say what the machine lacks.
+# The explanation that rootless agents of version 0.4.0 gave. Later versions name what the machine lacks.
 NOT_ROOT: Final = "the agent does not run as root"
-# This condition of a node is True while it can enforce network policies. Agents of version 0.4.0 lack it.
+# This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"
-# The reason of an event about a pod whose network policies are not enforced, and of its refusal by a node.
+# The reason of an Event about a pod whose network policies are not enforced. A node that rejects a pod
+# because it cannot enforce them gives the same reason.
 POLICY_NOT_ENFORCED: Final = "PolicyNotEnforced"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 
 
 def gives_addresses(node: core.Node) -> bool:
-    """Whether new pods get addresses of their own on a node, however well its paths work."""
-    found = (each for each in node.status.conditions if each.type == POD_NETWORK)
-    return any(each.status == "True" or each.reason in (FIREWALL, *Trouble.__members__) for each in found)
+    """Whether new pods on a node get their own addresses, even if some of their traffic is being dropped."""
+    conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
+    return any(
+        each.status == "True" or each.reason in (FIREWALL, *Trouble.__members__) for each in conditions
+    )
 
 
 def why_no_policies(node: core.Node) -> str:
     """Returns why a node cannot enforce network policies, or "" if it can."""
-    for each in node.status.conditions:
-        if each.type == POLICIES_ENFORCED:
-            return "" if each.status == "True" else each.message or each.reason or "the node does not say why"
+    for condition in node.status.conditions:
+        if condition.type == POLICIES_ENFORCED:
+            if condition.status == "True":
+                return ""
+            return condition.message or condition.reason or "the node does not say why"
     return "the node's agent is too old to enforce network policies"
 
 
@@ -51,10 +60,11 @@ def is_network_sysctl(name: str) -> bool:
 
 
 def lasting_containers(spec: core.PodSpec) -> list[core.Container]:
-    """Returns the containers that run for as long as their pod does: the main ones, and then the sidecars."""
+    """Returns the containers that run for the pod's whole life: the regular ones, and then the sidecars."""
+    # A slice is faster to iterate than the repeated field itself.
     return spec.containers[:] + [each for each in spec.initContainers[:] if each.restartPolicy == "Always"]
 
 
 def lasting_ports(spec: core.PodSpec) -> list[core.ContainerPort]:
-    """Returns the ports of `lasting_containers`, in the order in which Kubernetes looks a port's name up."""
+    """Returns the ports of regular containers and sidecars, in the order in which port names are resolved."""
     return [port for container in lasting_containers(spec) for port in container.ports[:]]

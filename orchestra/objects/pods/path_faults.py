@@ -1,6 +1,8 @@
-"""What can be broken between two nodes, and how the condition PodNetwork says it.
+"""The faults that a network path between two nodes can have, and their text in the node condition PodNetwork.
 
-Agents write these sentences, and the doctor reads them back in order to put the nodes' views together.
+Each agent probes its paths to other nodes, and writes the faults into its node's condition. `orchestra
+doctor` parses the messages of all nodes to combine their views, so changing a sentence breaks mixed-version
+clusters.
 """
 
 import re
@@ -8,12 +10,13 @@ from collections.abc import Iterable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple
 
+# A message lists at most this many nodes for each type of fault, followed by _OTHERS if there are more.
 _NAMES_SHOWN: Final = 5
 _OTHERS: Final = " and others"
 
 
 class Trouble(Enum):
-    """A kind of fault, with its sentence. The name is the condition's reason, and the worst kind is first."""
+    """The types of fault, most severe first. The name is the condition's reason, the value its message."""
 
     PacketsDoNotArrive = "this node's packets do not arrive at {nodes}, although packets come from there"
     NoAnswer = "this node gets no answer from {nodes}, not even at the machine's own address"
@@ -26,16 +29,17 @@ class Trouble(Enum):
 
 
 class Fault(NamedTuple):
-    """What one node has found on its path to another one."""
+    """A fault that a node has detected on its path to another node."""
 
     trouble: Trouble
+    # The name of the other node.
     peer: str
-    # With PacketLoss, the share of probes without an answer.
+    # Only for PacketLoss: the percentage of probes that got no answer.
     percent: int = 0
 
 
 def describe(faults: Iterable[Fault]) -> tuple[str, str]:
-    """Returns the reason and the message for one or more faults."""
+    """Returns the condition's reason and message for one or more faults."""
     by_trouble: dict[Trouble, list[Fault]] = {}
     for fault in faults:
         by_trouble.setdefault(fault.trouble, []).append(fault)
@@ -45,15 +49,20 @@ def describe(faults: Iterable[Fault]) -> tuple[str, str]:
 
 def _sentence(trouble: Trouble, faults: list[Fault]) -> str:
     names = sorted({fault.peer for fault in faults})
-    nodes = ", ".join(names[:_NAMES_SHOWN]) + _OTHERS * (len(names) > _NAMES_SHOWN)
+    nodes = ", ".join(names[:_NAMES_SHOWN])
+    if len(names) > _NAMES_SHOWN:
+        nodes += _OTHERS
     return trouble.value.format(nodes=nodes, percent=max(fault.percent for fault in faults))
 
 
 def faults_in(message: str) -> Iterator[Fault]:
-    """Yields the faults that a condition's message names."""
+    """Parses a condition's message, and yields the faults in it."""
     for trouble in Trouble:
-        # The sentences have no character that is special in a pattern.
+        # The sentences need no escaping, since they have no characters that are special in a regex.
         pattern = trouble.value.format(nodes="(?P<nodes>.+?)", percent="(?P<percent>[0-9]{1,3})")
-        for found in filter(None, (re.fullmatch(pattern, part) for part in message.split("; "))):
-            for peer in found["nodes"].removesuffix(_OTHERS).split(", "):
-                yield Fault(trouble, peer, int(found.groupdict().get("percent", 0)))
+        for sentence in message.split("; "):
+            match = re.fullmatch(pattern, sentence)
+            if match is None:
+                continue
+            for peer in match["nodes"].removesuffix(_OTHERS).split(", "):
+                yield Fault(trouble, peer, int(match.groupdict().get("percent", 0)))

@@ -1,7 +1,7 @@
-"""The phases of a pod."""
+"""The values of a pod's `status.phase`."""
 
 from typing import Final
 
 PHASES: Final = ("Pending", "Running", "Succeeded", "Failed", "Unknown")
-# Final: all containers have ended and are not restarted.
+# The terminal phases: all containers have terminated, and none will be restarted.
 FINISHED: Final = ("Succeeded", "Failed")

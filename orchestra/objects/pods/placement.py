@@ -1,16 +1,19 @@
-"""Decides whether a node matches a pod's node selector and node affinity, and whether a pod waits for one."""
+"""Matches nodes against a pod's node selector and node affinity, and reads why a pod is still unscheduled.
+
+The scheduler, the DaemonSet controller, volume binding and the diagnosis of `orchestra why` use it.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from orchestra.pb import core
 
-# The reason of the event that names the node which is nearest to fitting a pod.
+# The reason of the Event that names the node which comes closest to fitting an unschedulable pod.
 NEAREST_NODE = "NearestNode"
 
 
 class Labelled(Protocol):
-    """A node's metadata, or the scheduler's view of the node."""
+    """A node's name and labels. Both ObjectMeta and the scheduler's record of a node provide them."""
 
     @property
     def name(self) -> str: ...
@@ -29,7 +32,7 @@ def selects_node(spec: core.PodSpec, node: core.Node) -> bool:
 
 
 def affinity_allows(affinity: core.NodeAffinity, node: Labelled) -> bool:
-    """Whether a node matches one of the required terms, or nothing is required."""
+    """Whether a node matches one of the affinity's required terms. True if there is no required affinity."""
     if not affinity.HasField("requiredDuringSchedulingIgnoredDuringExecution"):
         return True
     terms = affinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms
@@ -37,7 +40,7 @@ def affinity_allows(affinity: core.NodeAffinity, node: Labelled) -> bool:
 
 
 def unplaced_message(pod: core.Pod) -> str:
-    """Returns what is reported of a pod that waits for a node, because none fits or it is gated, or ""."""
+    """Returns the PodScheduled message of a pod that is unschedulable or gated, and "" for any other pod."""
     if pod.spec.nodeName or pod.metadata.HasField("deletionTimestamp"):
         return ""
     return next(
@@ -46,16 +49,18 @@ def unplaced_message(pod: core.Pod) -> str:
 
 
 def pin(spec: core.PodSpec, node: str) -> None:
-    """Replaces the required node affinity by one for a single node."""
+    """Replaces the required node affinity with one that matches only the node of this name."""
     terms = spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms
     del terms[:]
     terms.add().matchFields.add(key="metadata.name", operator="In", values=[node])
 
 
 def pinned_node(affinity: core.NodeAffinity) -> str:
-    """The only node that an affinity allows by name, "" if it names none or several."""
+    """Returns the name of the single node that an affinity requires, or "" if it has no such requirement."""
     terms = affinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms
-    for field in terms[0].matchFields if len(terms) == 1 else ():
+    if len(terms) != 1:
+        return ""
+    for field in terms[0].matchFields:
         if (field.key, field.operator, len(field.values)) == ("metadata.name", "In", 1):
             return field.values[0]
     return ""
@@ -71,6 +76,7 @@ def term_matches(term: core.NodeSelectorTerm, node: Labelled) -> bool:
 
 
 def _holds(operator: str, values: Iterable[str], found: str | None) -> bool:
+    """Whether a node's label or name satisfies a requirement. The value is None if the label is absent."""
     match operator:
         case "In":
             return found in set(values)
@@ -88,7 +94,8 @@ def _holds(operator: str, values: Iterable[str], found: str | None) -> bool:
 
 def _compares(operator: str, found: str | None, values: list[str]) -> bool:
     try:
-        left, right = int(found or ""), int(values[0])
+        left = int(found or "")
+        right = int(values[0])
     except (ValueError, IndexError):
         return False
     return left > right if operator == "Gt" else left < right

@@ -1,18 +1,18 @@
-"""A pod's quality-of-service class, from its requests and limits."""
+"""Computes a pod's quality-of-service (QoS) class from its requests and limits, for masters and agents."""
 
 from collections.abc import Mapping
 
-from orchestra.objects.quantity import parse_quantity
+from orchestra.objects.quantity import Quantity, parse_quantity
 from orchestra.pb import core, meta
 
 _COUNTED = ("cpu", "memory")
 
 
 def qos_class(spec: core.PodSpec) -> str:
-    """Guaranteed, Burstable or BestEffort.
+    """Returns "Guaranteed", "Burstable" or "BestEffort".
 
-    Guaranteed: every container has cpu and memory limits, and equal requests. BestEffort: no container has
-    either.
+    A pod is Guaranteed if every container has cpu and memory limits, and requests that equal them. It is
+    BestEffort if no container has any request or limit for cpu or memory.
 
     Source: Kubernetes' ComputePodQOS.
     """
@@ -24,7 +24,7 @@ def qos_class(spec: core.PodSpec) -> str:
     all_guaranteed = True
     for container in (*spec.containers, *spec.initContainers):
         limits = _counted(container.resources.limits)
-        # A missing request defaults to the limit, but one of 0 does not.
+        # A missing request defaults to the limit, but an explicit request of 0 does not.
         asked = container.resources.requests
         requests = {name: each for name, each in limits.items() if name not in asked} | _counted(asked)
         has_any = has_any or bool(requests or limits)
@@ -34,9 +34,9 @@ def qos_class(spec: core.PodSpec) -> str:
     return "Guaranteed" if all_guaranteed else "Burstable"
 
 
-def _counted(quantities: Mapping[str, meta.Quantity]) -> dict[str, object]:
-    """cpu and memory, if above 0. Quantities that do not parse are skipped; validation reports them."""
-    found: dict[str, object] = {}
+def _counted(quantities: Mapping[str, meta.Quantity]) -> dict[str, Quantity]:
+    """Parses cpu and memory, and leaves out zeros. Skips malformed quantities, which validation reports."""
+    found: dict[str, Quantity] = {}
     for name in _COUNTED:
         if name not in quantities:
             continue

@@ -1,12 +1,12 @@
-"""The Ready condition of pods and nodes."""
+"""Reads the Ready condition of pods and nodes, and the conditions of a pod's readiness gates."""
 
 from typing import Final
 
 from orchestra.pb import core
 
-# The reason of a pod's Ready condition that the master set to False because it lost the node.
+# The reason with which the master sets a pod's Ready condition to False when it loses contact with the node.
 NODE_NOT_READY: Final = "NodeNotReady"
-# The conditions of a pod that its agent writes. Others, such as those of readiness gates, it only reads.
+# The pod conditions that the node's agent writes. It only reads the others, such as those of readiness gates.
 AGENT_CONDITIONS: Final = (
     "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",
     "PodResizePending", "PodResizeInProgress", "DisruptionTarget",
@@ -15,6 +15,7 @@ AGENT_CONDITIONS: Final = (
 
 def is_ready(obj: core.Pod | core.Node) -> bool:
     """Whether the Ready condition of a pod or a node is True."""
+    # A slice is faster to iterate than the repeated field itself.
     for condition in obj.status.conditions[:]:
         if condition.type == "Ready" and condition.status == "True":
             return True
@@ -22,11 +23,11 @@ def is_ready(obj: core.Pod | core.Node) -> bool:
 
 
 def is_doubted(pod: core.Pod) -> bool:
-    """Whether the master marked the pod not ready for a lost node, and no report has come since."""
+    """Whether the master marked the pod not ready on losing its node, with no report by the agent since."""
     return any(c.type == "Ready" and c.reason == NODE_NOT_READY for c in pod.status.conditions)
 
 
 def gates_of(pod: core.Pod) -> list[tuple[str, str]]:
-    """The (type, status) of the conditions that the pod's readiness gates name."""
+    """Returns the type and the status of each condition that one of the pod's readiness gates names."""
     wanted = {gate.conditionType for gate in pod.spec.readinessGates}
     return [(c.type, c.status) for c in pod.status.conditions if c.type in wanted]

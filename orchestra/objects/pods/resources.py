@@ -1,4 +1,6 @@
-"""A pod's total requests and limits, as integers: cpu in millicores, other resources in whole units.
+"""Computes a pod's total requests and limits, for the scheduler, for controllers and for agents.
+
+An *amount* is a quantity as an integer: millicores for cpu, and whole units (such as bytes) for the rest.
 
 Source: Kubernetes' PodRequests and PodLimits (k8s.io/component-helpers/resource).
 """
@@ -15,21 +17,21 @@ Which = Literal["requests", "limits"]
 
 @lru_cache(maxsize=1024)
 def amount_of(resource: str, quantity: str) -> int:
-    """A quantity as an integer, in the resource's unit."""
+    """Converts a quantity of a resource to an amount."""
     parsed = parse_quantity(quantity)
     return milli(parsed) if resource == "cpu" else as_int(parsed)
 
 
 def amounts_of(quantities: Mapping[str, meta.Quantity]) -> dict[str, int]:
-    """The quantities as integers, by resource."""
+    """Converts a map of quantities, by resource name, to amounts."""
     return {name: amount_of(name, quantity.string) for name, quantity in quantities.items()}
 
 
 def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
-    """The largest sum over containers that run at the same time, plus the pod's overhead.
+    """Returns the pod's effective requests or limits: the containers' peak total, plus the pod's overhead.
 
-    Pod-level resources (spec.resources) take precedence. For limits use `pod_limits`, which leaves out
-    resources that some container may use without limit.
+    Pod-level resources (spec.resources) take precedence over that total. For limits, prefer `pod_limits`,
+    which leaves out the resources that some container may use without limit.
     """
     total = containers_amounts(spec, which)
     if not spec.overhead and not spec.HasField("resources"):
@@ -42,10 +44,12 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
 
 
 def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
-    """The largest sum over containers that run at the same time."""
+    """Returns for each resource the largest total of the containers that run at the same time."""
+    # The total of the sidecars started so far, and finally of the regular containers too.
     running: dict[str, int] = {}
+    # The largest total during initialization, when one init container runs beside the earlier sidecars.
     most: dict[str, int] = {}
-    # A slice is much quicker to go through than the repeated field itself.
+    # A slice is much faster to iterate than the repeated field itself.
     for container in spec.initContainers[:]:
         together = running if container.restartPolicy == "Always" else running.copy()
         _add(together, getattr(container.resources, which))
@@ -61,17 +65,17 @@ def _add(total: dict[str, int], quantities: Mapping[str, meta.Quantity]) -> None
 
 
 def is_extended(name: str) -> bool:
-    """Whether a resource is one that a device or a third party provides, such as example.com/gpu."""
+    """Whether a resource is an extended resource, such as example.com/gpu."""
     return "/" in name and "kubernetes.io/" not in name
 
 
 def is_pod_level(resource: str) -> bool:
-    """Whether a pod as a whole can have a request and a limit of the resource."""
+    """Whether a resource may appear in a pod's own `spec.resources`."""
     return resource in ("cpu", "memory") or resource.startswith("hugepages-")
 
 
 def pod_limits(spec: core.PodSpec) -> dict[str, int]:
-    """The limits of the pod as a whole: of resources for which every container or the pod itself has one."""
+    """Returns the pod's limits, for the resources that the pod itself or every container limits."""
     limited = set(spec.resources.limits)
     by_container = [set(container.resources.limits) for container in (*spec.containers, *spec.initContainers)]
     limited |= set.intersection(*by_container) if by_container else set()

@@ -1,13 +1,14 @@
-"""Reads the fields that restrict a pod: its user namespace, its AppArmor profiles, and what no node acts on.
+"""Reads a pod's user namespace and AppArmor settings, and finds the settings that Orchestra ignores.
 
-Masters warn the writer of a field that has no effect, and nodes repeat that in an event of the pod.
+The masters warn the client that writes an ignored setting, and the agent repeats the warning as an Event of
+the pod.
 """
 
 from collections.abc import Iterator
 
 from orchestra.pb import core
 
-# The deprecated annotation of an AppArmor profile. The name of a container follows it.
+# The prefix of the deprecated annotation for an AppArmor profile. A container's name follows it.
 APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
 _ANNOTATED_TYPES = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
 _BANDWIDTHS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
@@ -20,7 +21,10 @@ def has_own_users(spec: core.PodSpec) -> bool:
 
 
 def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfile:
-    """The container's own profile, else that of its annotation, else the pod's. Its type is "" for none."""
+    """Returns a container's effective AppArmor profile, whose type is "" if there is none.
+
+    The container's security context takes precedence, then its annotation, and then the pod's context.
+    """
     if container.securityContext.HasField("appArmorProfile"):
         return container.securityContext.appArmorProfile
     annotated = pod.metadata.annotations.get(APP_ARMOR + container.name, "")
@@ -32,19 +36,19 @@ def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfil
 
 
 def needs_apparmor(pod: core.Pod, container: core.Container) -> bool:
-    """Whether the manifest asks that AppArmor confines the container."""
+    """Whether the pod requires an AppArmor profile to confine the container."""
     return apparmor_of(pod, container).type not in ("", "Unconfined")
 
 
 def ignored_annotations(template: core.Pod | core.PodTemplateSpec) -> Iterator[tuple[str, str]]:
-    """(key, what becomes of it) for each annotation that restricts a pod elsewhere, and not here."""
+    """Yields the key and a warning for each annotation that Kubernetes honors and Orchestra ignores."""
     for key in _BANDWIDTHS:
         if key in template.metadata.annotations:
             yield key, "it is ignored: nodes do not limit a pod's traffic"
 
 
 def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
-    """(path in the spec, what becomes of it) for each field of the pod that has no effect."""
+    """Yields the path within the spec, and a warning, for each pod-level field that has no effect."""
     if _has_label(spec.securityContext.seLinuxOptions):
         yield "securityContext.seLinuxOptions", _NO_SELINUX
     if spec.resourceClaims:
@@ -52,11 +56,11 @@ def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
     if spec.HasField("schedulingGroup"):
         yield "schedulingGroup", "it is ignored: the scheduler places each pod on its own"
     if spec.evictionResponders:
-        yield "evictionResponders", "it is ignored: an eviction asks no program"
+        yield "evictionResponders", "it is ignored: evictions do not wait for responders"
 
 
 def ignored_in_container(container: core.Container) -> Iterator[tuple[str, str]]:
-    """(path in the container, what becomes of it) for each of its fields that has no effect."""
+    """Yields the path within the container, and a warning, for each of its fields that has no effect."""
     own = container.securityContext
     if _has_label(own.seLinuxOptions):
         yield "securityContext.seLinuxOptions", _NO_SELINUX
@@ -71,5 +75,5 @@ def ignored_in_container(container: core.Container) -> Iterator[tuple[str, str]]
 
 
 def _has_label(options: core.SELinuxOptions) -> bool:
-    """Many charts set `seLinuxOptions: {}`, which asks for nothing."""
+    """Whether the options ask for an SELinux label. Many Helm charts set an empty `seLinuxOptions: {}`."""
     return bool(options.user or options.role or options.type or options.level)

@@ -1,12 +1,13 @@
-"""The ServiceAccount of a pod, and the tokens that the pod asks for."""
+"""Finds a pod's ServiceAccount and the tokens that the pod needs, for admission, the token API and agents."""
 
 from collections.abc import Iterator
 from typing import Final
 
 from orchestra.pb import core
 
-# Every namespace has this account, for pods that name none.
+# Every namespace has this ServiceAccount, for pods that name none.
 DEFAULT: Final = "default"
+# The default and the minimum lifetime of a token.
 TOKEN_SECONDS: Final = 3600
 TOKEN_SECONDS_MIN: Final = 600
 # The type of a Secret that holds an account's token, and the annotations that name the account.
@@ -16,14 +17,15 @@ ACCOUNT_UID: Final = "kubernetes.io/service-account.uid"
 
 
 def account_of(pod: core.Pod) -> str:
-    """Its name."""
+    """Returns the name of the pod's ServiceAccount."""
     return pod.spec.serviceAccountName or DEFAULT
 
 
 def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool:
-    """Whether a new pod gets the token's volume. The pod decides that, or else its account.
+    """Whether admission should add the token volume to a new pod.
 
-    If an account other than the default one is still to be made, the agent asks it later.
+    The pod's automountServiceAccountToken decides, or else its account's. `account` is None if it does not
+    exist yet. Then only the default account gets the volume now; for any other, the agent asks later.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):
@@ -32,7 +34,7 @@ def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool
 
 
 def projected_tokens(pod: core.Pod) -> Iterator[core.ServiceAccountTokenProjection]:
-    """The tokens in its projected volumes."""
+    """Yields the serviceAccountToken projections in the pod's volumes."""
     for volume in pod.spec.volumes:
         for part in volume.volumeSource.projected.sources:
             if part.HasField("serviceAccountToken"):

@@ -1,8 +1,9 @@
-"""The signals that a manifest may name (lifecycle.stopSignal), with their numbers on Linux."""
+"""The signal names that are valid in a container's `lifecycle.stopSignal`, with their numbers on Linux."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
 
+# The standard signals, in the order of their numbers from 1.
 _NAMES = (
     "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP TTIN "
     "TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS"

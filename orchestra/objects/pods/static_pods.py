@@ -1,6 +1,7 @@
 """Static pods, which an agent runs from files on its node, and the mirror pods that show them in the API.
 
-The file decides: deleting a mirror does not stop the pod, and the agent creates the mirror again.
+The file is the source of truth: deleting a mirror pod does not stop the static pod, and the mirror is created
+again. The agent also runs the node's ingress proxy as static pods, which have no file.
 Source: Kubernetes, "Create static Pods"; pkg/kubelet/types.
 """
 
@@ -8,13 +9,16 @@ from typing import Final
 
 from orchestra.pb import core
 
+# The annotations of a static pod: the hash of its manifest, and its source, which is FROM_FILE.
 HASH: Final = "kubernetes.io/config.hash"
 SOURCE: Final = "kubernetes.io/config.source"
-MIRROR: Final = "kubernetes.io/config.mirror"
 FROM_FILE: Final = "file"
-# How the uid of a pod begins that an agent makes for its proxy. No uid of the API or of a file begins so.
+# The annotation that marks a mirror pod. Its value is the static pod's hash.
+MIRROR: Final = "kubernetes.io/config.mirror"
+# The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID: Final = "proxy"
-# How the names of those pods begin. Only an ordinary user's node with a pod network has the second.
+# The name prefixes of those pods. The relay runs only on a rootless node with a pod network, where it passes
+# connections from the host's network to the proxy.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253
@@ -27,22 +31,22 @@ def is_static(pod: core.Pod) -> bool:
 
 
 def is_proxy(pod: core.Pod) -> bool:
-    """Whether this is a static pod that an agent has made for its node's proxy, not its mirror."""
+    """Whether this is one of the static pods of a node's ingress proxy, and not its mirror."""
     return pod.metadata.uid.startswith(PROXY_UID)
 
 
 def proxy_name(kind: str, node: str) -> str:
-    """The name of a node's pod PROXY or RELAY."""
+    """Returns the name of one of a node's proxy pods. `kind` is PROXY or RELAY."""
     return f"{kind}-{node}"[:_NAME_MAX].rstrip(".-")
 
 
 def mirrored(pod: core.Pod) -> str:
-    """For a mirror, the hash of its static pod; "" for any other pod."""
+    """Returns the static pod's hash if this is a mirror pod, and "" for any other pod."""
     return pod.metadata.annotations.get(MIRROR, "")
 
 
 def mirror_of(pod: core.Pod) -> core.Pod:
-    """The mirror to create for a static pod."""
+    """Builds the mirror pod for a static pod."""
     mirror = core.Pod(metadata=pod.metadata, spec=pod.spec)
     mirror.metadata.uid = mirror.metadata.resourceVersion = ""
     mirror.metadata.annotations[MIRROR] = pod.metadata.annotations[HASH]

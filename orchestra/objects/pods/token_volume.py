@@ -1,19 +1,26 @@
-"""The volume `kube-api-access-…`, by which a pod's spec says that its containers get their account's token.
+"""The projected volume `kube-api-access-…`, which gives a pod's containers their ServiceAccount's token.
 
-An agent provides these files without a volume: with one call, also where it cannot mount, and without making
-the pod wait for a master or for the ConfigMap kube-root-ca.crt. So agents get a pod without the volume.
+Admission adds this *token volume* to new pods, as in Kubernetes. But the masters remove it from the copy of
+the pod that they send to the agent. The agent provides the same files in a cheaper way, which also works on
+nodes that cannot mount, and does not make the pod wait for a master or for the ConfigMap kube-root-ca.crt.
+
+Loops run over slices (`[:]`), which is faster than over protobuf's repeated fields.
 Source: Kubernetes, "Managing Service Accounts".
 """
 
-from typing import Any, Final
+from collections.abc import MutableSequence
+from typing import Final
 
 from orchestra.base import service_account_files
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
+# The prefix of the token volume's name. Five random characters follow it.
 PREFIX: Final = "kube-api-access-"
+# The ConfigMap with the cluster's CA certificates.
 ROOT_CA: Final = "kube-root-ca.crt"
 _GENERATED: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
+# It has the length of a generated name, so that it can replace one in an encoded message.
 _ANY_NAME: Final = f"{PREFIX}00000".encode()
 
 
@@ -23,6 +30,7 @@ def _source() -> core.VolumeSource:
     sources = made.projected.sources
     token = sources.add().serviceAccountToken
     token.path = service_account_files.TOKEN
+    # Kubernetes' admission plugin uses this odd lifetime.
     token.expirationSeconds = 3607
     authorities = sources.add().configMap
     authorities.localObjectReference.name = ROOT_CA
@@ -33,11 +41,12 @@ def _source() -> core.VolumeSource:
     return made
 
 
+# The source of every token volume that admission adds.
 SOURCE: Final = _source()
 
 
 def _containers(spec: core.PodSpec) -> list[core.Container | core.EphemeralContainerCommon]:
-    found: list[core.Container | core.EphemeralContainerCommon] = spec.containers[:]  # type: ignore[assignment]
+    found: list[core.Container | core.EphemeralContainerCommon] = [*spec.containers[:]]
     if spec.initContainers:
         found += spec.initContainers
     if spec.ephemeralContainers:
@@ -46,7 +55,7 @@ def _containers(spec: core.PodSpec) -> list[core.Container | core.EphemeralConta
 
 
 def named(spec: core.PodSpec) -> core.Volume | None:
-    """The volume that has the name of a token's volume, whatever is in it."""
+    """Returns the first volume whose name has the token volume's prefix, whatever its source is."""
     for volume in spec.volumes[:]:
         if volume.name.startswith(PREFIX):
             return volume
@@ -54,7 +63,10 @@ def named(spec: core.PodSpec) -> core.Volume | None:
 
 
 def mount(spec: core.PodSpec, name: str) -> None:
-    """Mounts the token in each container that has nothing in its place. `name` is for a new volume."""
+    """Mounts the token volume in each container that has no other mount at the token's path.
+
+    If the pod has no token volume yet and a container needs it, it is added under `name`.
+    """
     present = named(spec)
     is_used = False
     if present is not None:
@@ -68,9 +80,9 @@ def mount(spec: core.PodSpec, name: str) -> None:
 
 
 def encoded_alike(spec: core.PodSpec) -> bytes:
-    """Encodes a spec with one name for the token's volume, so that pods of one template have equal bytes.
+    """Encodes a spec for use as a cache key, so that all pods of one template have equal bytes.
 
-    The result is as valid as the spec.
+    The token volume's random name is replaced by a fixed one. The result is valid if and only if the spec is.
     """
     data: bytes = spec.SerializeToString(deterministic=True)
     volume = named(spec)
@@ -80,7 +92,10 @@ def encoded_alike(spec: core.PodSpec) -> bytes:
 
 
 def left_to_agent(spec: core.PodSpec) -> str:
-    """The name of the token's volume if it is as admission makes it, and used for nothing else; or ""."""
+    """Returns the token volume's name if the agent can provide its files without it, and "" otherwise.
+
+    That requires the volume to be exactly as admission adds it, and to be mounted only at the usual path.
+    """
     volume = named(spec)
     if volume is None or volume.volumeSource != SOURCE:
         return ""
@@ -97,7 +112,10 @@ def left_to_agent(spec: core.PodSpec) -> str:
 
 
 def for_agent(pod: core.Pod) -> core.Pod:
-    """The pod as its agent gets it: a copy that asks for the token instead of having its volume."""
+    """Returns the pod to send to its agent: if possible, a copy without the token volume and its mounts.
+
+    The copy has automountServiceAccountToken set instead.
+    """
     name = left_to_agent(pod.spec)
     if not name:
         return pod
@@ -105,9 +123,15 @@ def for_agent(pod: core.Pod) -> core.Pod:
     made.CopyFrom(pod)
     spec = made.spec
     spec.automountServiceAccountToken = True
-    lists: list[Any] = [spec.volumes, *(each.volumeMounts for each in _containers(spec))]
-    for items in lists:
-        for index in reversed(range(len(items))):
-            if items[index].name == name:
-                del items[index]
+    _remove_by_name(spec.volumes, name)
+    for container in _containers(spec):
+        _remove_by_name(container.volumeMounts, name)
     return made
+
+
+def _remove_by_name(
+    items: MutableSequence[core.Volume] | MutableSequence[core.VolumeMount], name: str
+) -> None:
+    for index in reversed(range(len(items))):
+        if items[index].name == name:
+            del items[index]

@@ -1,7 +1,8 @@
-"""The ClusterTrustBundles that a pod mounts.
+"""Helpers for the ClusterTrustBundles that a pod mounts through a projected volume.
 
-The leader sends a node the certificates of each projection as a ConfigMap that is not in the store. So the
-node keeps them, updates volumes and starts pods without a master as it does with any other.
+For each projection, the leading master sends the node the matching certificates as a synthetic ConfigMap,
+which is not in the store. The agent treats it like any other ConfigMap: it caches it, updates volumes when it
+changes, and can start pods with it while no master is reachable.
 """
 
 import re
@@ -12,7 +13,7 @@ from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 
 BUNDLE_BYTES_MAX: Final = 1 << 20
-# The keys of such a ConfigMap. It has neither if no bundle matches.
+# The keys of a synthetic ConfigMap: the PEM text, or an error message. It has neither if no bundle matches.
 CERTIFICATES: Final = "certificates"
 PROBLEM: Final = "problem"
 _BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----"
@@ -22,22 +23,28 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
     """Yields the clusterTrustBundle projections in a pod's volumes."""
     for volume in pod.spec.volumes[:]:
         source = volume.volumeSource
-        # Nearly every pod has the token's volume, and comparing it is quicker than reading its parts.
-        for part in source.projected.sources[:] if source != token_volume.SOURCE else ():
+        # Nearly every pod has the ServiceAccount's token volume. Comparing is faster than reading its parts.
+        if source == token_volume.SOURCE:
+            continue
+        for part in source.projected.sources[:]:
             if part.HasField("clusterTrustBundle"):
                 yield part.clusterTrustBundle
 
 
 def config_name(wanted: core.ClusterTrustBundleProjection) -> str:
-    """Returns the name of a projection's ConfigMap. It has a space, so no stored ConfigMap can have it."""
+    """Returns the name of a projection's synthetic ConfigMap. Its space rules out a clash with a real one."""
     selector = wanted.labelSelector
     terms = [f"{key}={value}" for key, value in sorted(selector.matchLabels.items())]
     terms += [" ".join((each.key, each.operator, *each.values)) for each in selector.matchExpressions]
-    chosen = f" [{','.join(terms)}]" * wanted.HasField("labelSelector")
+    chosen = f" [{','.join(terms)}]" if wanted.HasField("labelSelector") else ""
     return f"clustertrustbundle {wanted.name or wanted.signerName}{chosen}"
 
 
 def certificates_in(pem: str) -> list[str]:
-    """Returns the certificate blocks of a PEM text, normalised so that equal certificates are equal text."""
-    bodies = ("\n".join(re.findall(".{1,64}", "".join(body.split()))) for body in re.findall(_BLOCK, pem))
-    return [f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n" for body in bodies]
+    """Returns the certificate blocks of a PEM text, normalized so that equal certificates have equal text."""
+    blocks = []
+    for body in re.findall(_BLOCK, pem):
+        base64_text = "".join(body.split())
+        wrapped = "\n".join(re.findall(".{1,64}", base64_text))
+        blocks.append(f"-----BEGIN CERTIFICATE-----\n{wrapped}\n-----END CERTIFICATE-----\n")
+    return blocks

@@ -1,4 +1,5 @@
-"""The rules of validation that several kinds share. Each kind's strategy calls those that it needs.
+"""Validation rules for API objects, ported from Kubernetes. Each kind's strategy calls those that it needs.
 
-To validate a whole object, use `orchestra.objects.generic.validation`.
+Start at `violations.py`, whose collector every rule takes. `pod/` and `workload/` have the rules of pods and
+of their owners. To validate a whole object, use `orchestra.objects.generic.validation`.
 """

@@ -1,4 +1,7 @@
-"""The syntax of IP addresses and blocks. Every check returns an error sentence, or None."""
+"""Checks the syntax of IP addresses and CIDR blocks, for the validation of objects and for controllers.
+
+Each function `*_problem` returns Kubernetes' error message, or None if the text is valid.
+"""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -8,9 +11,9 @@ from orchestra.base.errors import Violation
 from orchestra.base.lazy_patterns import lazy_pattern
 
 FAMILIES = ("IPv4", "IPv6")
-# Every pod and every endpoint has such an address, and the module ipaddress takes ten times as long for it.
+# A fast path. Every pod and endpoint has an address, and `ipaddress` takes ten times as long to parse it.
 _IPV4 = lazy_pattern(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
-# Only an address that begins like this may be one at which no endpoint can be.
+# Only addresses with these prefixes can be unspecified, loopback, link-local or link-local multicast.
 _DOUBTFUL = ("0", "127.", "169.254.", "224.0.0.", ":", "f")
 _SOON_INVALID = "will be considered invalid in a future Kubernetes release"
 
@@ -36,7 +39,7 @@ def ipv6_problem(text: str) -> str | None:
 
 
 def is_usual_endpoint(text: str) -> bool:
-    """Whether the text is an IPv4 address that passes every check of an endpoint. Some others pass too."""
+    """Whether the text is an IPv4 address that is certainly valid for an endpoint. False means unknown."""
     return _IPV4.fullmatch(text) is not None and not text.startswith(_DOUBTFUL)
 
 
@@ -52,12 +55,14 @@ def endpoint_problem(text: str) -> str | None:
         return "may not be in the loopback range (127.0.0.0/8, ::1/128)"
     if address.is_link_local:
         return "may not be in the link-local range (169.254.0.0/16, fe80::/10)"
+    # In an IPv6 multicast address, these four bits are the scope, and 2 is link-local (RFC 4291).
     if address.is_multicast and (address.version == 4 or address.packed[1] & 0x0F == 2):
         return "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"
     return None
 
 
 def _version(text: str) -> int:
+    """Returns 4 or 6, or 0 if the text is not an address. An IPv6 zone (`%eth0`) is not allowed."""
     if _IPV4.fullmatch(text):
         return 4
     try:
@@ -67,8 +72,8 @@ def _version(text: str) -> int:
 
 
 def cidr_problem(text: str) -> str | None:
-    """Checks for a block of addresses."""
-    # Unlike Go, Python takes a bare address, a netmask and a zone.
+    """Checks for a CIDR block, such as 10.0.0.0/8."""
+    # Unlike Go, Python would also accept a bare address, a netmask and a zone.
     if "/" in text and text.rpartition("/")[2].isdigit() and "%" not in text:
         with suppress(ValueError):
             ip_network(text, strict=False)
@@ -90,7 +95,7 @@ def ip_warnings(text: str, path: str) -> Iterator[Violation]:
 
 
 def cidr_warnings(text: str, path: str) -> Iterator[Violation]:
-    """Warns of a valid block that has bits beyond its prefix, or is not in its canonical form."""
+    """Warns of a valid CIDR block that has host bits set, or is not in its canonical form."""
     if cidr_problem(text):
         return
     written = ip_interface(text)

@@ -1,4 +1,7 @@
-"""Rules that ConfigMaps and Secrets share. Source: Kubernetes' pkg/apis/core/validation."""
+"""Validation rules that the strategies of ConfigMaps and Secrets share.
+
+Source: Kubernetes' pkg/apis/core/validation.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -6,7 +9,7 @@ from orchestra.objects import names
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
-# All values of an object together.
+# The limit on the total size of an object's values.
 BYTES_MAX = 1 << 20
 _FROZEN = "field is immutable when `immutable` is set"
 _Config = core.ConfigMap | core.Secret
@@ -19,7 +22,10 @@ def check_keys(found: Findings, path: str, keys: Collection[str]) -> None:
 
 
 def check_frozen(found: Findings, new: _Config, old: _Config, changed: Mapping[str, bool]) -> None:
-    """Checks that an immutable object keeps its content and stays immutable. changed: by path."""
+    """Checks that an immutable object keeps its content and stays immutable.
+
+    `changed` maps the path of each content field to whether the update changes it.
+    """
     if not old.immutable:
         return
     if not new.immutable:

@@ -31,7 +31,8 @@ NODE_LABELS = {
     ),
     "node-role.kubernetes.io/master": 'use "node-role.kubernetes.io/control-plane" instead',
 }
-# By the beginning of an annotation of pods: what has become of it, and the field that replaces it.
+# Deprecated pod annotations, each with its status and the field that replaces it. A key that ends in a slash
+# is a prefix, which a container's name follows.
 _ANNOTATIONS = {
     "scheduler.alpha.kubernetes.io/critical-pod": ("non-functional in v1.16+", "priorityClassName"),
     "security.alpha.kubernetes.io/sysctls": ("non-functional in v1.11+", "sysctls"),
@@ -69,10 +70,15 @@ def annotation_warnings(template: core.Pod | core.PodTemplateSpec, path: str) ->
     contexts = {each.name: each.securityContext for each in (*spec.initContainers, *spec.containers)}
     for key in sorted(template.metadata.annotations):
         domain, _, container = key.partition("/")
-        fate, field = _ANNOTATIONS.get(key) or _ANNOTATIONS.get(f"{domain}/") or ("", "")
+        deprecation = _ANNOTATIONS.get(key) or _ANNOTATIONS.get(f"{domain}/")
+        if deprecation is None:
+            continue
+        status, field = deprecation
         context = spec.securityContext if key == POD_SECCOMP else contexts.get(container)
-        if fate and not getattr(getattr(context, field, None), "type", ""):
-            yield Violation(f"{path}[{key}]", f'{fate}; use the "{field}" field instead')
+        # Only the seccomp and AppArmor annotations have such a profile as their replacement.
+        profile = getattr(context, field, None)
+        if not getattr(profile, "type", ""):
+            yield Violation(f"{path}[{key}]", f'{status}; use the "{field}" field instead')
 
 
 def node_label_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:

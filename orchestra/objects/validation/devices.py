@@ -1,4 +1,10 @@
-"""Rules that the kinds of resource.k8s.io share. Source: Kubernetes' pkg/apis/resource/validation."""
+"""Validation rules for dynamic resource allocation (DRA), which the strategies of resource.k8s.io share.
+
+They cover ResourceClaims and their templates, DeviceClasses, ResourceSlices and DeviceTaintRules.
+Source: Kubernetes' pkg/apis/resource/validation.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 import re
 from collections.abc import Sequence
@@ -7,8 +13,10 @@ from orchestra.objects import names
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import resource
 
+# Also the limit on constraints, configurations and selectors.
 _REQUESTS_MAX = 32
 _SUBREQUESTS_MAX = 8
+# Also the limit on a driver's opaque parameters.
 _EXPRESSION_BYTES_MAX = 10 * 1024
 _ATTRIBUTES_MAX = 32
 _VALUE_LENGTH_MAX = 64
@@ -22,14 +30,14 @@ _NO_REQUEST = (
 
 
 def validate_taint(found: Findings, taint: resource.DeviceTaint, path: str) -> None:
-    """Checks a taint of devices."""
+    """Checks a device taint."""
     found.check_required(f"{path}.key", taint.key, names.qualified_name)
     found.check(f"{path}.value", taint.value, names.label_value)
     found.one_of(f"{path}.effect", taint.effect, _EFFECTS, optional=False)
 
 
 def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path: str) -> None:
-    """Checks what a ResourceClaim, or a template of one, asks for."""
+    """Checks the spec of a ResourceClaim, or of the claim in a ResourceClaimTemplate."""
     devices = spec.devices
     devices_path = f"{path}.devices"
     if len(devices.requests) > _REQUESTS_MAX:
@@ -57,6 +65,7 @@ def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path:
 
 
 def _references(found: Findings, requests: Sequence[str], known: set[str], path: str) -> None:
+    """Checks that a constraint or a configuration refers only to requests of its claim, and once to each."""
     seen = set[str]()
     for index, name in enumerate(requests):
         found.lenient.unique(f"{path}.requests[{index}]", name, seen)
@@ -97,7 +106,7 @@ def _wanted(
 
 
 def validate_selectors(found: Findings, selectors: Sequence[resource.DeviceSelector], path: str) -> None:
-    """Checks expressions for their length. CEL is not parsed."""
+    """Checks the number and the length of CEL selectors. It does not parse their expressions."""
     if len(selectors) > _REQUESTS_MAX:
         found.too_many(path, len(selectors), _REQUESTS_MAX)
     for index, selector in enumerate(selectors):

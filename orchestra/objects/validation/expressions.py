@@ -1,4 +1,7 @@
-"""Refuses the expressions of a policy or of webhooks that do not compile."""
+"""Reports the CEL expressions of an admission policy or of webhooks that do not compile.
+
+It is a separate module because loading CEL is slow. `webhooks.validate_expressions` imports it on demand.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -8,13 +11,15 @@ from orchestra.objects.validation.violations import Findings
 
 
 def report_problems(found: Findings, obj: Any) -> None:
-    """Checks a ValidatingAdmissionPolicy, or a configuration of webhooks."""
+    """Compiles the expressions of a ValidatingAdmissionPolicy or of a webhook configuration."""
     is_policy = not hasattr(obj, "webhooks")
     try:
         programs = compile_all(obj)
     except TooMuch as error:
+        # The object as a whole exceeds a limit on compilation.
         found.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return
+    # A policy has one set of compiled expressions, and a webhook configuration has one for each webhook.
     for index, each in programs.items():
         path = "spec" if is_policy else f"webhooks[{index}]"
         _report(found, each.conditions, f"{path}.matchConditions", "expression")

@@ -1,47 +1,61 @@
-"""Small checks that the kinds which configure the API and its extensions share."""
+"""Small validation helpers for webhooks, autoscalers, FlowSchemas, CustomResourceDefinitions and the like.
+
+Each function `*_problem` returns an error message, or None if the text is valid.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Protocol, TypeVar
 
 from orchestra.objects import names
 from orchestra.objects.validation.violations import Findings
 
+T = TypeVar("T")
 
-def each(path: str, items: Iterable[Any]) -> Iterable[tuple[str, Any]]:
-    """The items of a list, each with its path."""
+
+class _Condition(Protocol):
+    @property
+    def type(self) -> str: ...
+
+
+def each(path: str, items: Iterable[T]) -> Iterable[tuple[str, T]]:
+    """Yields the path and the value of each item in the list at `path`."""
     return ((f"{path}[{index}]", item) for index, item in enumerate(items))
 
 
 def choice(found: Findings, path: str, value: str, supported: Sequence[str]) -> bool:
-    """Checks that a value is supported. An empty one is reported as unsupported, and not as missing."""
+    """Checks that a value is supported, and returns whether it is. "" is unsupported rather than missing."""
     if value not in supported:
         found.not_supported(path, value, supported)
     return value in supported
 
 
 def present(found: Findings, path: str, value: object, detail: str = "") -> bool:
-    """Checks that a text or a list is not empty."""
+    """Checks that a required value is not empty, and returns whether it is set."""
     if not value:
         found.required(path, detail)
     return bool(value)
 
 
 def wildcard_alone(found: Findings, path: str, values: Sequence[str], what: str, detail: str = "") -> bool:
-    """Checks that a list has items, and that `*` has no neighbours. Returns whether it has only names."""
+    """Checks that a list is not empty, and that it has no other items if it has the wildcard `*`.
+
+    `what` names the items in the error, and `detail` explains an empty list.
+    Returns whether the list has items, none of which is the wildcard.
+    """
     if present(found, path, values, detail) and "*" in values and len(values) > 1:
         found.invalid(path, list(values), f"if '*' is present, must not specify other {what}")
     return bool(values) and "*" not in values
 
 
 def kind_name(text: str) -> str | None:
-    """The name of a kind: `Deployment`."""
+    """Checks the name of a kind, such as `Deployment`."""
     problem = names.dns_1035_label(text.lower())
-    return problem and f"may have mixed case, but should otherwise match: {problem}"
+    return None if problem is None else f"may have mixed case, but should otherwise match: {problem}"
 
 
 def domain_path(text: str) -> str | None:
-    """A name below a domain: `example.com/ingress`."""
+    """Checks for a domain followed by a path, such as `example.com/ingress`."""
     domain, _, path = text.partition("/")
     if not domain or not path:
         return 'must be a domain-prefixed path (such as "acme.io/foo")'
@@ -50,8 +64,8 @@ def domain_path(text: str) -> str | None:
     return names.dns_subdomain(domain)
 
 
-def validate_condition_types(found: Findings, conditions: Iterable[Any]) -> None:
-    """Checks that each condition of a status has a type of its own."""
+def validate_condition_types(found: Findings, conditions: Iterable[_Condition]) -> None:
+    """Checks that each condition in `status.conditions` has a type, and that the types are unique."""
     seen: set[str] = set()
     for path, condition in each("status.conditions", conditions):
         found.unique(f"{path}.type", condition.type, seen)

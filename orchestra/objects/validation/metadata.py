@@ -1,4 +1,11 @@
-"""Rules of metadata and of label selectors."""
+"""Validates what objects of many kinds have: metadata, label selectors and standard conditions.
+
+`orchestra.objects.generic.validation` checks the metadata of every object with it, and strategies call it
+for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -18,7 +25,7 @@ _REASON = lazy_pattern(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:
-    """Checks the metadata of an object."""
+    """Checks the metadata of an object. `name_check` is the kind's rule for the syntax of names."""
     path = "metadata"
     if metadata.generateName:
         found.check(f"{path}.generateName", metadata.generateName, lambda text: name_check(_as_prefix(text)))
@@ -40,7 +47,7 @@ def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, na
 
 
 def _as_prefix(text: str) -> str:
-    """A generateName may end in a dash or a dot, unlike a name."""
+    """Turns a generateName, which may end in a dash or a dot, into a name that can be checked."""
     return text[:-1] + "a" if text.endswith(("-", ".")) else text
 
 
@@ -102,7 +109,7 @@ def validate_annotations(found: Findings, annotations: Mapping[str, str], path: 
 
 
 def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
-    """Checks the owners of an object."""
+    """Checks that each owner reference is complete, and that at most one is the controller."""
     controllers: list[str] = []
     for index, owner in enumerate(metadata.ownerReferences):
         item_path = f"{path}[{index}]"
@@ -138,7 +145,7 @@ def validate_finalizer_syntax(found: Findings, finalizer: str, list_path: str, i
 def validate_finalizers(
     found: Findings, finalizers: list[str], path: str, *, needs_domain: bool = True
 ) -> None:
-    """Checks the names of finalizers."""
+    """Checks a list of finalizers. If `needs_domain`, only Kubernetes' own may lack a domain prefix."""
     for index, finalizer in enumerate(finalizers):
         if not validate_finalizer_syntax(found, finalizer, path, index):
             continue
@@ -197,7 +204,7 @@ def validate_operator(
 
 
 def validate_template_metadata(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
-    """Checks the metadata of a claim's template, which has only labels and annotations."""
+    """Checks the metadata in a claim template, which may have only labels and annotations."""
     validate_labels(found, metadata.labels, f"{path}.labels")
     validate_annotations(found, metadata.annotations, f"{path}.annotations")
     for field, value in metadata.ListFields():
@@ -207,7 +214,7 @@ def validate_template_metadata(found: Findings, metadata: meta.ObjectMeta, path:
 
 
 def validate_conditions(found: Findings, conditions: Sequence[meta.Condition], path: str) -> None:
-    """Checks conditions of the general form, which newer kinds have."""
+    """Checks conditions of the standard type meta.Condition, which newer kinds use."""
     seen = set[str]()
     for index, condition in enumerate(conditions):
         item_path = f"{path}[{index}]"

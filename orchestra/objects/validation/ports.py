@@ -1,4 +1,4 @@
-"""Rules of port numbers, and of references to ports by number or name."""
+"""Validates port numbers and references to ports, for pods, Services, endpoints and network policies."""
 
 from orchestra.objects import intstr, names
 from orchestra.objects.validation.violations import Findings

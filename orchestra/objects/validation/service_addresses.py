@@ -1,4 +1,10 @@
-"""Rules of a Service's cluster IPs and IP families, as far as they hold in every cluster."""
+"""Normalizes and validates a Service's cluster IPs and IP families, for the Service strategy.
+
+These rules hold in every cluster. Those that depend on the cluster's address ranges are in
+`orchestra.objects.network.cluster_ips`.
+
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from ipaddress import ip_address
 from typing import Final
@@ -8,16 +14,19 @@ from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_probl
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
+# The clusterIP of a headless Service.
 HEADLESS: Final = "None"
+# The values of ipFamilyPolicy.
 SINGLE = "SingleStack"
 PREFER_DUAL = "PreferDualStack"
 REQUIRE_DUAL = "RequireDualStack"
 
 
 def normalize_addresses(spec: core.ServiceSpec) -> None:
-    """Spells addresses in one way, and drops what an ExternalName Service has no use for."""
+    """Writes cluster IPs in their canonical form, and clears the IP families of an ExternalName Service."""
     spec.clusterIPs[:] = [_canonical(text) for text in spec.clusterIPs]
-    if first := spec.clusterIP or next(iter(spec.clusterIPs), ""):
+    first = spec.clusterIP or next(iter(spec.clusterIPs), "")
+    if first:
         spec.clusterIP = _canonical(first)
     if spec.type == "ExternalName":
         spec.ClearField("ipFamilies")
@@ -29,7 +38,10 @@ def _canonical(text: str) -> str:
 
 
 def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    """Carries over what an update leaves out, and drops what its type or policy has no place for."""
+    """Copies the allocated cluster IPs and IP families into an updated spec that leaves them out.
+
+    A Service that becomes ExternalName loses its addresses, and one that becomes SingleStack its second one.
+    """
     normalize_addresses(new)
     if old.type == "ExternalName" or (new.clusterIP and new.clusterIP != old.clusterIP):
         return
@@ -42,7 +54,7 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     if old.ipFamilyPolicy and not new.ipFamilyPolicy:
         new.ipFamilyPolicy = old.ipFamilyPolicy
     if new.ipFamilyPolicy == old.ipFamilyPolicy == PREFER_DUAL and set(new.ipFamilies) > set(old.ipFamilies):
-        # The manifest names a family that the Service did not get. Applying it again changes nothing.
+        # The manifest lists a family that the Service was not allocated. Reapplying it must change nothing.
         new.ipFamilies[:] = old.ipFamilies
     for values, before in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
         if values[:] == before[: len(values)]:
@@ -79,7 +91,7 @@ def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
 
 
 def address_path(index: int) -> str:
-    """The field of a Service's first or second address."""
+    """Returns the field path of a Service's first (index 0) or second cluster IP."""
     return f"spec.clusterIPs[{index}]" if index else "spec.clusterIP"
 
 

@@ -1,4 +1,10 @@
-"""Rules of Services. Source: Kubernetes' validateService, ValidateLoadBalancerStatus and its warnings."""
+"""Validates Services and warns of their ineffective settings, for the Service strategy.
+
+Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Iterator
 
@@ -19,7 +25,6 @@ from orchestra.pb import core
 
 NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
 _TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
-_TOPOLOGY_HINTS = "service.kubernetes.io/topology-aware-hints"
 _TRAFFIC_POLICIES = ("Cluster", "Local")
 _NODE_PORT_MIN = 30_000
 _NODE_PORT_MAX = 32_767
@@ -37,12 +42,12 @@ def is_external(spec: core.ServiceSpec) -> bool:
 
 
 def has_health_check(spec: core.ServiceSpec) -> bool:
-    """Whether the Service has a use for a healthCheckNodePort."""
+    """Whether the Service needs a healthCheckNodePort."""
     return spec.type == "LoadBalancer" and spec.externalTrafficPolicy == "Local"
 
 
 def validate_service(found: Findings, service: core.Service) -> None:
-    """Checks a Service's spec, and the annotations that stand for parts of it."""
+    """Checks a Service's spec, and the legacy annotations that are equivalent to some of its fields."""
     spec = service.spec
     found.one_of("spec.type", spec.type, _TYPES, optional=False)
     if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
@@ -100,8 +105,9 @@ def _validate_annotations(found: Findings, service: core.Service) -> None:
         text = annotations[_SOURCE_RANGES].strip()
         if service.spec.type != "LoadBalancer":
             found.forbidden(path, _ONLY_LOAD_BALANCER)
-        for block in text.split(",") if text else ():
-            found.check(path, block.strip(), cidr_problem)
+        if text:
+            for block in text.split(","):
+                found.check(path, block.strip(), cidr_problem)
 
 
 def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
@@ -159,7 +165,7 @@ def _validate_node_port(
 
 
 def validate_service_status(found: Findings, new: core.Service, old: core.Service) -> None:
-    """Checks the addresses of a load balancer."""
+    """Checks the new entries in status.loadBalancer.ingress."""
     points = new.status.loadBalancer.ingress
     path = "status.loadBalancer.ingress"
     if points and new.spec.type != "LoadBalancer":
@@ -183,18 +189,18 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
     """Warns of the settings that have no effect on this Service."""
     spec = service.spec
     if _SOURCE_RANGES in service.metadata.annotations and not spec.loadBalancerSourceRanges:
-        message = "it keeps nobody out: use spec.loadBalancerSourceRanges"
+        message = "it is ignored, and blocks no client: use spec.loadBalancerSourceRanges"
         yield Violation(f"metadata.annotations[{_SOURCE_RANGES}]", message)
     if _TOPOLOGY_HINTS in service.metadata.annotations:
-        successor = "service.kubernetes.io/topology-mode"
         yield WholeSentence(
             f"metadata.annotations[{_TOPOLOGY_HINTS}]",
-            f"annotation {_TOPOLOGY_HINTS} is deprecated, please use {successor} instead",
+            f"annotation {_TOPOLOGY_HINTS} is deprecated, please use {_TOPOLOGY_MODE} instead",
         )
     if spec.clusterIP == HEADLESS:
         for field, is_set in (
             ("loadBalancerIP", bool(spec.loadBalancerIP)),
             ("externalIPs", bool(spec.externalIPs)),
+            # Kubernetes' warning has this capital letter.
             ("SessionAffinity", spec.sessionAffinity not in ("", "None")),
         ):
             if is_set:

@@ -1,7 +1,8 @@
-"""Limits on the fields of an object that controllers, the scheduler and caches index one by one.
+"""Limits the number of labels, selectors, tolerations and similar items in one object.
 
-They do that on the event loop of every master, each time the object changes. Kubernetes has no such limits.
-These are several times what any known workload has. `store.objects.chain` checks them for large objects.
+Controllers, the scheduler and caches process these items one by one, on a master's event loop, whenever the
+object changes. Kubernetes has no such limits. Ours are several times higher than any known workload needs.
+The store's write path calls `exceeded_size` for large objects.
 """
 
 from collections import Counter
@@ -14,10 +15,10 @@ from orchestra.objects.kinds import UntypedObject
 
 
 class SizeLimit(NamedTuple):
-    """The most items that some fields of one object may have together."""
+    """A limit on the total number of items in a group of fields, summed over a whole object."""
 
     most: int
-    # What the items are, in the plural.
+    # The plural noun for the items, for the error message.
     unit: str
 
 
@@ -33,7 +34,7 @@ _QUOTA_STATUS: Final = SizeLimit(2 * _AMOUNTS.most, "amounts of resources in its
 _ROLE_SELECTORS: Final = SizeLimit(500, "selectors of roles")
 _TAINTS: Final = SizeLimit(300, "taints")
 
-# By the names of the message and the field.
+# The limit that each field counts towards, by the names of the protobuf message and of the field.
 _LIMITS: Final = {
     ("ObjectMeta", "labels"): _LABELS,
     ("LabelSelector", "matchLabels"): _SELECTORS,
@@ -83,12 +84,13 @@ _LIMITS: Final = {
     ("ServiceSpec", "loadBalancerSourceRanges"): _ADDRESSES,
     ("LoadBalancerStatus", "ingress"): _ADDRESSES,
 }
-# The peers of a NetworkPolicy are compiled in a thread, and a schema has none of these fields.
+# These messages are not searched. The peers of a NetworkPolicy are compiled in a thread rather than on the
+# event loop, and a schema has no limited fields.
 _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 
 def exceeded_size(new: UntypedObject, old: UntypedObject | None) -> SizeLimit | None:
-    """Returns a limit that a write exceeds. A stored object that is over one may stay as large as it is."""
+    """Returns a limit that a write exceeds, or None. An object already over a limit may keep its size."""
     over = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
     before = _sizes(old) if over and old is not None else Counter()
     return next((limit for limit, count in over.items() if count > before[limit]), None)

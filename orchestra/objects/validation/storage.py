@@ -1,4 +1,9 @@
-"""Rules that the kinds of storage share. Source: Kubernetes' pkg/apis/{core,storage}/validation."""
+"""Validation rules that PersistentVolumes, their claims and the kinds of storage.k8s.io share.
+
+Source: Kubernetes' pkg/apis/{core,storage}/validation.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -16,7 +21,7 @@ _PARAMETERS_BYTES_MAX = 256 * 1024
 
 
 def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, path: str) -> None:
-    """Checks what a claim asks for, also in a pod's ephemeral volume."""
+    """Checks the spec of a PersistentVolumeClaim, or of a claim template in a pod or a StatefulSet."""
     validate_access_modes(
         found, spec.accessModes, f"{path}.accessModes", "at least 1 access mode is required"
     )
@@ -42,14 +47,17 @@ def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, p
                 source.kind,
                 "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
             )
-    old = spec.dataSource
-    new = spec.dataSourceRef
-    if old.name and new.name and (old.apiGroup, old.kind, old.name) != (new.apiGroup, new.kind, new.name):
-        found.lenient.invalid(path, old, "dataSource must match dataSourceRef")
+    source = spec.dataSource
+    reference = spec.dataSourceRef
+    is_same = all(
+        getattr(source, field) == getattr(reference, field) for field in ("apiGroup", "kind", "name")
+    )
+    if source.name and reference.name and not is_same:
+        found.lenient.invalid(path, source, "dataSource must match dataSourceRef")
 
 
 def validate_access_modes(found: Findings, modes: Sequence[str], path: str, detail: str) -> None:
-    """Checks access modes. detail: what the error says if there is none."""
+    """Checks access modes. `detail` is the explanation in the error for an empty list."""
     if not modes:
         found.required(path, detail)
     for mode in modes:
@@ -60,27 +68,27 @@ def validate_access_modes(found: Findings, modes: Sequence[str], path: str, deta
 
 
 def validate_class_name(found: Findings, path: str, name: str) -> None:
-    """Checks the name of a class, which may be absent."""
+    """Checks the optional name of a StorageClass or a VolumeAttributesClass."""
     if name:
         found.check(path, name, names.dns_subdomain)
 
 
 def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
-    """Warns if a claim or a volume names its class in the old way."""
+    """Warns if a claim or a volume names its StorageClass in the deprecated annotation."""
     if CLASS_ANNOTATION in metadata.annotations:
         message = 'deprecated since v1.8; use "storageClassName" attribute instead'
         yield Violation(f"metadata.annotations[{CLASS_ANNOTATION}]", message)
 
 
 def validate_positive(found: Findings, path: str, text: str) -> None:
-    """Checks for an amount above 0."""
+    """Checks for a quantity above 0."""
     amount = found.quantity(path, text)
     if amount is not None and not amount.nanos:
         found.invalid(path, text, "must be greater than zero")
 
 
 def validate_parameters(found: Findings, parameters: Mapping[str, str]) -> None:
-    """Checks the parameters of a class."""
+    """Checks the parameters of a StorageClass or a VolumeAttributesClass."""
     if len(parameters) > _PARAMETERS_MAX:
         found.too_many("parameters", len(parameters), _PARAMETERS_MAX)
     elif "" in parameters:

@@ -1,4 +1,4 @@
-"""Checks that a TLS Secret holds a certificate and its key, for the warning that a write of the Secret gets.
+"""Checks that a TLS Secret holds a certificate and its private key. The Secret strategy warns if not.
 
 The texts are those of Go's `tls.X509KeyPair`, which kube-apiserver passes on.
 """
@@ -8,14 +8,14 @@ from contextlib import suppress
 
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# A line that begins or ends a PEM block, and the block's type.
+# A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type.
 _BOUNDARY = lazy_pattern(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
 _PRIVATE_KEY = "PRIVATE KEY"
 _TYPES_SHOWN_MAX = 10
 
 
 def key_pair_problem(chain: bytes, key: bytes) -> str | None:
-    """Returns why the PEM texts are no certificate with its private key, or None."""
+    """Returns why the PEM texts are not a certificate chain and its private key, or None if they are."""
     chain_blocks = _blocks(chain)
     key_blocks = _blocks(key)
     if not chain_blocks:
@@ -63,6 +63,7 @@ def _skipped(blocks: list[tuple[str, bytes]]) -> str:
 
 
 def _mismatch(certificate: bytes, private: bytes) -> str | None:
+    """Returns why the DER certificate and the DER private key do not form a pair, or None if they do."""
     from cryptography import x509
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_der_private_key

@@ -1,18 +1,23 @@
-"""Rules of the types of storage that a pod's volumes and PersistentVolumes share.
+"""Validates the volume sources (NFS, iSCSI, CSI, ...) of pods' volumes and of PersistentVolumes.
 
-Nodes mount only a few of these types. The others are checked as Kubernetes checks them, so that a manifest
-gets the same verdict from both. Source: Kubernetes' validateVolumeSource.
+Orchestra's nodes can mount only a few of these types. The others are checked too, so that Orchestra accepts
+and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolumeSource.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 """
 
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from orchestra.objects import names
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core, storage
 
-# Required fields by type of volume.
+# The required fields of each volume type.
 _NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
     "hostPath": ("path",),
     "local": ("path",),
@@ -31,7 +36,7 @@ _NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
     "azureDisk": ("diskName", "diskURI"),
     "vsphereVolume": ("volumePath",),
 }
-# The same for the types whose fields 0.4.0 did not require.
+# The required fields of the types for which Orchestra 0.4.0 required none. Their errors may be lenient.
 _ALSO_NEEDED: Final[Mapping[str, tuple[str, ...]]] = {
     "cephfs": ("monitors",),
     "rbd": ("monitors", "image"),
@@ -48,13 +53,20 @@ _ISCSI_NAME: Final = re.compile(
     r"iqn\.\d{4}-\d{2}\.[-.A-Za-z0-9]+:[^,;*&$|\s]+|eui.[A-Za-z0-9]{16}|naa.[A-Za-z0-9]{32}"
 )
 _HOST_PORT: Final = re.compile(r"(\[[^\[\]]*\]|[^:\[\]]*):[^:\[\]]*")
+# The highest logical unit number (lun) and partition number.
 _NUMBER_MAX: Final = 255
 
+_StorageOSSource = core.StorageOSVolumeSource | storage.StorageOSPersistentVolumeSource
+_SourceWithSecret = core.CinderVolumeSource | storage.CinderPersistentVolumeSource | _StorageOSSource
 
-def validate_source(found: Findings, holder: Any, path: str, *, has_run: bool) -> str:
-    """Checks that a volume has one type, and the fields of that. Returns the type, "" if there is none.
 
-    has_run: whether 0.4.0 could run what has this volume, even if no node can mount it.
+def validate_source(
+    found: Findings, holder: core.VolumeSource | storage.PersistentVolumeSource, path: str, *, has_run: bool
+) -> str:
+    """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
+
+    `has_run` says that Orchestra 0.4.0 could use the pod or PersistentVolume although this source is
+    invalid. Errors that 0.4.0 did not report are then lenient.
     """
     given = [(field.name, source) for field, source in holder.ListFields()]
     if not given:
@@ -86,7 +98,9 @@ def _nfs(found: Findings, source: core.NFSVolumeSource, path: str) -> None:
         found.invalid(f"{path}.path", source.path, "must be an absolute path")
 
 
-def _iscsi(found: Findings, source: Any, path: str) -> None:
+def _iscsi(
+    found: Findings, source: core.ISCSIVolumeSource | storage.ISCSIPersistentVolumeSource, path: str
+) -> None:
     if source.iqn:
         found.check(f"{path}.iqn", source.iqn, _iscsi_name)
     found.optional(path, source, "initiatorName", _iscsi_name)
@@ -112,7 +126,11 @@ def _fibre_channel(found: Findings, source: core.FCVolumeSource, path: str) -> N
         found.between(f"{path}.lun", source.lun, 0, _NUMBER_MAX)
 
 
-def _disk(found: Findings, source: Any, path: str) -> None:
+def _disk(
+    found: Findings,
+    source: core.GCEPersistentDiskVolumeSource | core.AWSElasticBlockStoreVolumeSource,
+    path: str,
+) -> None:
     found.between(f"{path}.partition", source.partition, 0, _NUMBER_MAX)
 
 
@@ -141,26 +159,32 @@ def _flocker(found: Findings, source: core.FlockerVolumeSource, path: str) -> No
         found.invalid(f"{path}.datasetName", source.datasetName, "must not contain '/'")
 
 
-def _flex(found: Findings, source: Any, path: str) -> None:
+def _flex(
+    found: Findings, source: core.FlexVolumeSource | storage.FlexPersistentVolumeSource, path: str
+) -> None:
     for key in sorted(source.options):
         if f".{key.partition('/')[0].lower()}".endswith((".kubernetes.io", ".k8s.io")):
             found.invalid(f"{path}.options[{key}]", key, "kubernetes.io and k8s.io namespaces are reserved")
 
 
-def _secret_reference(found: Findings, source: Any, path: str) -> None:
+def _secret_reference(found: Findings, source: _SourceWithSecret, path: str) -> None:
     if source.HasField("secretRef"):
-        has_namespace = not isinstance(source.secretRef, core.LocalObjectReference)
-        found.needs(f"{path}.secretRef", source.secretRef, "name", *["namespace"] * has_namespace)
+        # A pod's volume refers to a Secret in its own namespace, but a PersistentVolume has to name one.
+        is_local = isinstance(source.secretRef, core.LocalObjectReference)
+        fields = ("name",) if is_local else ("name", "namespace")
+        found.needs(f"{path}.secretRef", source.secretRef, *fields)
 
 
-def _storage_os(found: Findings, source: Any, path: str) -> None:
+def _storage_os(found: Findings, source: _StorageOSSource, path: str) -> None:
     for field in ("volumeName", "volumeNamespace"):
         if value := getattr(source, field):
             found.check(f"{path}.{field}", value, names.dns_label)
     _secret_reference(found, source, path)
 
 
-def _csi(found: Findings, source: Any, path: str) -> None:
+def _csi(
+    found: Findings, source: core.CSIVolumeSource | storage.CSIPersistentVolumeSource, path: str
+) -> None:
     if source.driver:
         found.check(f"{path}.driver", source.driver, names.driver_name)
     for field, secret in source.ListFields():
@@ -175,8 +199,8 @@ def _git(found: Findings, source: core.GitRepoVolumeSource, path: str) -> None:
     found.check(f"{path}.directory", source.directory, names.local_path)
 
 
-def _other_namespace(found: Findings, source: Any, path: str) -> None:
-    """A PersistentVolume of these types may name the namespace of what it refers to."""
+def _other_namespace(found: Findings, source: Message, path: str) -> None:
+    """Checks the namespace that a PersistentVolume may give for its Endpoints or its Secret."""
     for field, value in source.ListFields():
         if field.name == "endpointsNamespace":
             found.check(f"{path}.{field.name}", value, names.dns_label)
@@ -184,6 +208,7 @@ def _other_namespace(found: Findings, source: Any, path: str) -> None:
             found.needs(path, source, field.name)
 
 
+# The function with the further checks of each volume type. It takes that type's message.
 _DETAILS: Final[Mapping[str, Callable[[Findings, Any, str], None]]] = {
     "nfs": _nfs,
     "iscsi": _iscsi,

@@ -1,8 +1,14 @@
-"""Rules of webhooks, and of what selects the writes that a webhook or an admission policy sees."""
+"""Defaults and validation for admission webhooks, and for the match rules that admission policies share.
+
+The strategies of admissionregistration.k8s.io call it. CustomResourceDefinitions (for conversion webhooks)
+and APIServices reuse the rules for client configurations and Service references.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
 from urllib.parse import urlsplit
+
+from google.protobuf.message import Message
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_number
@@ -16,16 +22,19 @@ _SELECTORS = ("namespaceSelector", "objectSelector")
 _REVIEW_VERSIONS = ("v1", "v1beta1")
 _CONDITIONS_MAX = 64
 _URL_FORM = "; desired format: https://host[/path]"
+_Webhook = admission.MutatingWebhook | admission.ValidatingWebhook
 
 
-def default_absent(message: Any, field: str, value: str) -> None:
-    """Sets a text that is absent. An empty one stays, and is invalid."""
+def default_absent(message: Message, field: str, value: str) -> None:
+    """Gives an unset string field a default. An explicit "" is kept, so that validation rejects it."""
     if not message.HasField(field):
         setattr(message, field, value)
 
 
-def set_match_defaults(match: Any, rules: Iterable[admission.RuleWithOperations]) -> None:
-    """The defaults of a webhook or of MatchResources, which select writes alike."""
+def set_match_defaults(
+    match: _Webhook | admission.MatchResources, rules: Iterable[admission.RuleWithOperations]
+) -> None:
+    """Sets the defaults of the fields by which a webhook or a MatchResources selects requests."""
     default_absent(match, "matchPolicy", "Equivalent")
     for field in _SELECTORS:
         getattr(match, field).SetInParent()
@@ -34,18 +43,18 @@ def set_match_defaults(match: Any, rules: Iterable[admission.RuleWithOperations]
 
 
 def set_resources_defaults(match: admission.MatchResources) -> None:
-    """The defaults of what a policy or its binding matches."""
+    """Sets the defaults of the MatchResources in an admission policy or its binding."""
     named = (*match.resourceRules, *match.excludeResourceRules)
     set_match_defaults(match, (rule.ruleWithOperations for rule in named))
 
 
 def set_client_defaults(client: Any) -> None:
-    """The defaults of a message that may name a Service."""
+    """Sets the default port in the `service` of a webhook's client configuration or an APIService's spec."""
     if client.HasField("service"):
         default_number(client.service, "port", 443)
 
 
-def validate_webhook(found: Findings, hook: Any, path: str) -> None:
+def validate_webhook(found: Findings, hook: _Webhook, path: str) -> None:
     """Checks a mutating or a validating webhook."""
     name_path = f"{path}.name"
     if found.check_required(name_path, hook.name, names.dns_subdomain) and hook.name.count(".") < 2:
@@ -71,7 +80,7 @@ def validate_webhook(found: Findings, hook: Any, path: str) -> None:
 
 
 def validate_review_versions(found: Findings, versions: Sequence[str], path: str) -> None:
-    """Checks the versions of the reviews that a webhook reads."""
+    """Checks the AdmissionReview or ConversionReview versions that a webhook accepts."""
     known = ", ".join(_REVIEW_VERSIONS)
     if not present(found, path, versions, f"must specify one of {known}"):
         return
@@ -87,7 +96,7 @@ def validate_review_versions(found: Findings, versions: Sequence[str], path: str
 
 
 def validate_client(found: Findings, client: Any, path: str) -> None:
-    """Checks how a webhook is reached."""
+    """Checks the clientConfig of an admission webhook or a conversion webhook."""
     if client.HasField("url") == client.HasField("service"):
         found.required(path, "exactly one of url or service is required")
     elif client.HasField("url"):
@@ -151,17 +160,16 @@ def validate_match_conditions(
 
 
 def validate_expressions(found: Findings, obj: Any) -> None:
-    """Compiles the expressions of a policy or of webhooks. Only an expression loads CEL."""
-    if found.compiles and (
-        not hasattr(obj, "webhooks") or any(each.matchConditions for each in obj.webhooks)
-    ):
+    """Compiles the CEL expressions of a policy or a webhook configuration. CEL is loaded only if needed."""
+    has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
+    if found.compiles and has_expressions:
         from orchestra.objects.validation.expressions import report_problems
 
         report_problems(found, obj)
 
 
 def validate_match_resources(found: Findings, match: admission.MatchResources, path: str) -> None:
-    """Checks what a policy or its binding matches."""
+    """Checks the MatchResources of an admission policy or its binding."""
     _match(found, match, path)
     for field in ("resourceRules", "excludeResourceRules"):
         for rule_path, rule in each(f"{path}.{field}", getattr(match, field)):
@@ -172,7 +180,7 @@ def validate_match_resources(found: Findings, match: admission.MatchResources, p
             _rule(found, rule.ruleWithOperations, rule_path)
 
 
-def _match(found: Findings, match: Any, path: str) -> None:
+def _match(found: Findings, match: _Webhook | admission.MatchResources, path: str) -> None:
     found.choice(path, match, "matchPolicy", ("Equivalent", "Exact"))
     for field in _SELECTORS:
         validate_label_selector(found, getattr(match, field), f"{path}.{field}")
@@ -191,6 +199,7 @@ def _rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> Non
 
 
 def _resources(found: Findings, resources: Sequence[str], path: str) -> None:
+    """Checks a rule's `resources`, in which no entry may be covered by a wildcard entry."""
     present(found, path, resources)
     earlier = set[str]()
     for item_path, text in each(path, resources):

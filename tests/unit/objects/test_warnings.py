@@ -65,7 +65,7 @@ def test_volumes(volume, said):
     ("spec", "said"),
     [
         ({"dnsConfig": {"options": [{"name": "edns0"}, {"name": "ndots", "value": "2 3"}]}},
-         "spec.dnsConfig.options[1]: it is left out: use no blanks"),
+         "spec.dnsConfig.options[1]: it is ignored, because it has whitespace"),
         ({"nodeSelector": {"beta.kubernetes.io/os": "linux"}},
          'spec.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use "kubernetes.io/os" instead'),
         ({"imagePullSecrets": [{}]}, 'spec.imagePullSecrets[0].name: invalid empty name ""'),

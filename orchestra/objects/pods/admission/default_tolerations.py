@@ -1,7 +1,9 @@
-"""The two tolerations that every new pod gets, and how they are told from those that its author wrote.
+"""Admission of pods: adds the two default tolerations, and tells them apart from those that a user wrote.
 
-In Kubernetes they keep a pod on a lost node for five minutes. Here they only make the pod look the same: its
-replacement starts after the master's --node-eviction-grace. An author's toleration holds as it is written.
+In Kubernetes, these tolerations keep a pod on a not-ready or unreachable node for five minutes. Orchestra
+adds them only so that pods look the same. The node lifecycle controller ignores the default one for
+unreachable nodes, and replaces the pod after the master's --node-eviction-grace. It honors every explicit
+toleration.
 """
 
 from collections.abc import Sequence
@@ -12,7 +14,7 @@ from orchestra.pb import core
 
 NOT_READY_TAINT: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE_TAINT: Final = "node.kubernetes.io/unreachable"
-# A pod has this annotation if its author wrote a toleration of lost nodes that equals the default one.
+# Marks a pod whose author explicitly wrote a toleration that equals the default one for unreachable nodes.
 WRITTEN: Final = "orchestra.dev/own-toleration"
 
 _DEFAULTS: Final = tuple(
@@ -23,10 +25,13 @@ _OF_LOST_NODES: Final = _DEFAULTS[1]
 
 
 def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
-    """Notes whether the pod's author has written a default toleration, and adds the missing ones."""
+    """Adds the missing default tolerations, and annotates a pod that has an explicit copy of the default.
+
+    `old` is the stored pod for an update, and None for a new pod.
+    """
     given = pod.spec.tolerations[:]
     if old is None:
-        # A copy of another pod comes with all that admission gave to that one.
+        # A new pod with a token volume is a copy of an admitted pod, so its tolerations came from admission.
         is_written = _OF_LOST_NODES in given and token_volume.named(pod.spec) is None
     else:
         is_written = WRITTEN in old.metadata.annotations or (
@@ -38,7 +43,10 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
 
 
 def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
-    """Adds the default tolerations that the pod has no own ones for. An update gets only those of `old`."""
+    """Adds each default toleration for a taint that the pod does not tolerate yet.
+
+    An update gets only the default tolerations that `old` has.
+    """
     tolerations = pod.spec.tolerations
     given = tolerations[:]
     before = [] if old is None else old.spec.tolerations[:]
@@ -49,9 +57,10 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
 
 
 def written(pod: core.Pod) -> Sequence[core.Toleration]:
-    """The tolerations that decide how long the pod stays on a lost node."""
+    """Returns the tolerations that decide how long the pod stays on an unreachable node."""
     spec = pod.spec
-    # Admission gives each pod an account and a priority. One that lacks either is from 0.4.0.
+    # Admission sets each pod's ServiceAccount and priority. A pod that lacks either was created by Orchestra
+    # 0.4.0, which added no default tolerations.
     if WRITTEN in pod.metadata.annotations or not (spec.serviceAccountName and spec.HasField("priority")):
         return spec.tolerations
     return [each for each in spec.tolerations if each != _OF_LOST_NODES]

@@ -1,12 +1,12 @@
-"""Pod security levels, which a namespace chooses with its labels.
+"""Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
-Every version label means the newest rules. Orchestra's annotations for devices and for the node's live files
-count as privileged.
+The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
+apply. Orchestra's own annotations for host devices and for the node's live files need the level privileged.
 Source: Kubernetes, "Pod Security Standards".
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 from orchestra.objects.pods.capabilities import capability
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES
@@ -14,8 +14,12 @@ from orchestra.pb import core
 
 LABEL_PREFIX: Final = "pod-security.kubernetes.io/"
 MODES: Final = ("enforce", "warn", "audit")
-PRIVILEGED, BASELINE, RESTRICTED = LEVELS = ("privileged", "baseline", "restricted")
+PRIVILEGED: Final = "privileged"
+BASELINE: Final = "baseline"
+RESTRICTED: Final = "restricted"
+LEVELS: Final = (PRIVILEGED, BASELINE, RESTRICTED)
 
+# The capabilities and sysctls that the level baseline allows.
 _CAPABILITIES: Final = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE",
     "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
@@ -26,6 +30,7 @@ _SYSCTLS: Final = frozenset((
     "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_keepalive_time",
     "net.ipv4.tcp_rmem", "net.ipv4.tcp_syncookies", "net.ipv4.tcp_wmem",
 ))  # fmt: skip
+# The volume types that the level restricted allows.
 _VOLUMES: Final = frozenset((
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image", "persistentVolumeClaim", "projected",
     "secret",
@@ -34,32 +39,57 @@ _SELINUX_TYPES: Final = ("", "container_t", "container_init_t", "container_kvm_t
 _PROFILES: Final = ("RuntimeDefault", "Localhost")
 _APPARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
-# The name of a check, who breaks it ("" if nobody does), and what they have to do.
-_Finding = tuple[str, str, str]
+_Container = core.Container | core.EphemeralContainerCommon
+_SecurityContext = core.SecurityContext | core.PodSecurityContext
+
+
+class _CheckResult(NamedTuple):
+    """The result of one check. A failure is shown as `check (offenders detail)`."""
+
+    check: str
+    # The parts of the pod that fail the check, such as `container "app"`. It is "" if the check passes.
+    offenders: str
+    # What the offenders do wrong, or have to change.
+    detail: str = ""
+
+    def __str__(self) -> str:
+        if self.detail:
+            return f"{self.check} ({self.offenders} {self.detail})"
+        return f"{self.check} ({self.offenders})"
 
 
 def level_of(labels: Mapping[str, str], mode: str) -> str:
-    """A namespace's level for one of MODES. What is enforced is warned of too, for workloads' templates."""
+    """Returns the level that a namespace's labels set for one of MODES. An unknown level means restricted.
+
+    The level for `warn` defaults to that for `enforce`, so that a workload whose pods would be rejected gets
+    a warning.
+    """
     default = level_of(labels, "enforce") if mode == "warn" else PRIVILEGED
     level = labels.get(LABEL_PREFIX + mode, default)
     return level if level in LEVELS else RESTRICTED
 
 
 def violations(pod: core.Pod | core.PodTemplateSpec, level: str) -> str:
-    """`PodSecurity "baseline:latest": …` with every reason; "" if the pod meets the level."""
+    """Returns `PodSecurity "LEVEL:latest": …` with every failed check, or "" if the pod meets the level."""
     if level == PRIVILEGED:
         return ""
-    findings = [*_host(pod), *_baseline(pod.spec), *(_restricted(pod.spec) if level == RESTRICTED else ())]
-    reasons = [f"{check} ({who}{' ' if what else ''}{what})" for check, who, what in findings if who]
-    return f'PodSecurity "{level}:latest": {", ".join(reasons)}' if reasons else ""
+    results = [*_check_host_access(pod), *_check_baseline_contexts(pod.spec)]
+    if level == RESTRICTED:
+        results += _check_restricted(pod.spec)
+    failures = [str(result) for result in results if result.offenders]
+    return f'PodSecurity "{level}:latest": {", ".join(failures)}' if failures else ""
 
 
-def _named(noun: str, names: Iterable[str]) -> str:
+def _format_names(noun: str, names: Iterable[str]) -> str:
+    """Returns `volume "a"` or `volumes "a", "b"`, or "" if there are no names."""
     quoted = [f'"{name}"' for name in names]
-    return f"{noun}{'s' * (len(quoted) > 1)} {', '.join(quoted)}" if quoted else ""
+    if not quoted:
+        return ""
+    plural = "s" if len(quoted) > 1 else ""
+    return f"{noun}{plural} {', '.join(quoted)}"
 
 
-def _all(spec: core.PodSpec) -> list[Any]:
+def _all_containers(spec: core.PodSpec) -> list[_Container]:
     return [
         *spec.initContainers,
         *spec.containers,
@@ -67,38 +97,39 @@ def _all(spec: core.PodSpec) -> list[Any]:
     ]
 
 
-def _containers(spec: core.PodSpec, is_wrong: Callable[[core.SecurityContext], object]) -> str:
-    return _named("container", (each.name for each in _all(spec) if is_wrong(each.securityContext)))
-
-
-def _pod_or_containers(spec: core.PodSpec, is_wrong: Callable[[Any], object]) -> str:
-    return " and ".join(
-        filter(None, ("pod" if is_wrong(spec.securityContext) else "", _containers(spec, is_wrong)))
+def _offending_containers(spec: core.PodSpec, fails: Callable[[core.SecurityContext], bool]) -> str:
+    """Names the containers whose security context fails a check, or returns ""."""
+    return _format_names(
+        "container", (each.name for each in _all_containers(spec) if fails(each.securityContext))
     )
 
 
-def _host(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_Finding]:
-    """The checks of the level baseline that look outside of security contexts."""
+def _offending_pod_or_containers(spec: core.PodSpec, fails: Callable[[_SecurityContext], bool]) -> str:
+    """Like `_offending_containers`, but also checks the pod's own security context."""
+    containers = _offending_containers(spec, fails)
+    if not fails(spec.securityContext):
+        return containers
+    return f"pod and {containers}" if containers else "pod"
+
+
+def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckResult]:
+    """Runs the checks of the level baseline that look at other things than security contexts."""
     spec = pod.spec
     annotations = sorted(pod.metadata.annotations.items())
     shared = [f"{field}=true" for field in ("hostNetwork", "hostPID", "hostIPC") if getattr(spec, field)]
-    yield "host namespaces", ", ".join(shared), ""
-    yield (
-        "hostPath volumes",
-        _named("volume", (each.name for each in spec.volumes if each.volumeSource.HasField("hostPath"))),
-        "",
-    )
-    for each in _all(spec):
-        if ports := ", ".join(str(port.hostPort) for port in each.ports if port.hostPort):
-            yield "hostPort", f'container "{each.name}"', f"uses hostPort {ports}"
-    yield (
-        "probe or lifecycle host",
-        _named("container", (each.name for each in _all(spec) if _names_host(each))),
-        "must not set host",
-    )
-    yield "host devices", _named("annotation", (key for key, _ in annotations if key.startswith(DEVICES))), ""
-    is_live = pod.metadata.annotations.get(NODE_FILES) == "live"
-    yield "host files", _named("annotation", [NODE_FILES] * is_live), ""
+    yield _CheckResult("host namespaces", ", ".join(shared))
+    host_paths = (each.name for each in spec.volumes if each.volumeSource.HasField("hostPath"))
+    yield _CheckResult("hostPath volumes", _format_names("volume", host_paths))
+    for container in _all_containers(spec):
+        ports = ", ".join(str(port.hostPort) for port in container.ports if port.hostPort)
+        if ports:
+            yield _CheckResult("hostPort", f'container "{container.name}"', f"uses hostPort {ports}")
+    with_host = (each.name for each in _all_containers(spec) if _has_handler_with_host(each))
+    yield _CheckResult("probe or lifecycle host", _format_names("container", with_host), "must not set host")
+    device_keys = (key for key, _ in annotations if key.startswith(DEVICES))
+    yield _CheckResult("host devices", _format_names("annotation", device_keys))
+    if pod.metadata.annotations.get(NODE_FILES) == "live":
+        yield _CheckResult("host files", _format_names("annotation", [NODE_FILES]))
     unconfined = (
         key
         for key, value in annotations
@@ -106,12 +137,13 @@ def _host(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_Finding]:
         and value not in ("", "runtime/default")
         and not value.startswith("localhost/")
     )
-    yield "forbidden AppArmor profile", _named("annotation", unconfined), ""
+    yield _CheckResult("forbidden AppArmor profile", _format_names("annotation", unconfined))
 
 
-def _names_host(container: core.Container) -> bool:
+def _has_handler_with_host(container: _Container) -> bool:
+    """Whether a probe or a lifecycle hook connects to another host than its pod."""
     probes = (container.livenessProbe, container.readinessProbe, container.startupProbe)
-    handlers: list[Any] = [
+    handlers: list[core.ProbeHandler | core.LifecycleHandler] = [
         *(probe.handler for probe in probes),
         container.lifecycle.postStart,
         container.lifecycle.preStop,
@@ -119,68 +151,111 @@ def _names_host(container: core.Container) -> bool:
     return any(handler.httpGet.host or handler.tcpSocket.host for handler in handlers)
 
 
-def _added(spec: core.PodSpec, check: str, is_wrong: Callable[[str], bool]) -> Iterator[_Finding]:
-    for each in _all(spec):
-        added = [f'"{name}"' for name in each.securityContext.capabilities.add if is_wrong(capability(name))]
-        if added:
-            yield (
-                check,
-                f'container "{each.name}"',
-                f"must not include {', '.join(added)} in securityContext.capabilities.add",
-            )
+def _check_added_capabilities(
+    spec: core.PodSpec, check: str, is_forbidden: Callable[[str], bool]
+) -> Iterator[_CheckResult]:
+    for container in _all_containers(spec):
+        added = container.securityContext.capabilities.add
+        forbidden = [f'"{name}"' for name in added if is_forbidden(capability(name))]
+        if forbidden:
+            detail = f"must not include {', '.join(forbidden)} in securityContext.capabilities.add"
+            yield _CheckResult(check, f'container "{container.name}"', detail)
 
 
-def _baseline(spec: core.PodSpec) -> Iterator[_Finding]:
-    unset = "must not set securityContext."
-    yield "privileged", _containers(spec, lambda own: own.privileged), f"{unset}privileged=true"
-    yield from _added(spec, "non-default capabilities", lambda name: name not in _CAPABILITIES)
-    who = _containers(spec, lambda own: own.procMount not in ("", "Default"))
-    yield "procMount", who, f'{unset}procMount to "Unmasked"'
-    who = _pod_or_containers(spec, lambda own: own.seccompProfile.type not in ("", *_PROFILES))
-    yield "seccompProfile", who, f'{unset}seccompProfile.type to "Unconfined"'
-    who = _pod_or_containers(spec, lambda own: own.appArmorProfile.type not in ("", *_PROFILES))
-    yield "forbidden AppArmor profile", who, f'{unset}appArmorProfile.type to "Unconfined"'
-    who = _pod_or_containers(
-        spec, lambda own: (it := own.seLinuxOptions).user or it.role or it.type not in _SELINUX_TYPES
+def _has_custom_selinux_options(context: _SecurityContext) -> bool:
+    options = context.seLinuxOptions
+    return bool(options.user or options.role) or options.type not in _SELINUX_TYPES
+
+
+def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
+    """Runs the checks of the level baseline that look at security contexts."""
+    yield _CheckResult(
+        "privileged",
+        _offending_containers(spec, lambda context: context.privileged),
+        "must not set securityContext.privileged=true",
     )
-    yield "seLinuxOptions", who, f"{unset}seLinuxOptions to a user, a role or a custom type"
-    who = _pod_or_containers(spec, lambda own: own.windowsOptions.hostProcess)
-    yield "hostProcess", who, f"{unset}windowsOptions.hostProcess=true"
+    yield from _check_added_capabilities(
+        spec, "non-default capabilities", lambda name: name not in _CAPABILITIES
+    )
+    yield _CheckResult(
+        "procMount",
+        _offending_containers(spec, lambda context: context.procMount not in ("", "Default")),
+        'must not set securityContext.procMount to "Unmasked"',
+    )
+    yield _CheckResult(
+        "seccompProfile",
+        _offending_pod_or_containers(
+            spec, lambda context: context.seccompProfile.type not in ("", *_PROFILES)
+        ),
+        'must not set securityContext.seccompProfile.type to "Unconfined"',
+    )
+    yield _CheckResult(
+        "forbidden AppArmor profile",
+        _offending_pod_or_containers(
+            spec, lambda context: context.appArmorProfile.type not in ("", *_PROFILES)
+        ),
+        'must not set securityContext.appArmorProfile.type to "Unconfined"',
+    )
+    yield _CheckResult(
+        "seLinuxOptions",
+        _offending_pod_or_containers(spec, _has_custom_selinux_options),
+        "must not set securityContext.seLinuxOptions to a user, a role or a custom type",
+    )
+    yield _CheckResult(
+        "hostProcess",
+        _offending_pod_or_containers(spec, lambda context: context.windowsOptions.hostProcess),
+        "must not set securityContext.windowsOptions.hostProcess=true",
+    )
     sysctls = (each.name for each in spec.securityContext.sysctls if each.name not in _SYSCTLS)
-    yield "forbidden sysctls", ", ".join(sysctls), ""
+    yield _CheckResult("forbidden sysctls", ", ".join(sysctls))
 
 
-def _restricted(spec: core.PodSpec) -> Iterator[_Finding]:
-    shared = spec.securityContext
-    must = "must set securityContext."
-    who = _containers(
-        spec, lambda own: own.allowPrivilegeEscalation or not own.HasField("allowPrivilegeEscalation")
+def _allows_escalation(context: core.SecurityContext) -> bool:
+    return context.allowPrivilegeEscalation or not context.HasField("allowPrivilegeEscalation")
+
+
+def _check_restricted(spec: core.PodSpec) -> Iterator[_CheckResult]:
+    """Runs the checks that the level restricted has in addition to those of baseline."""
+    yield _CheckResult(
+        "allowPrivilegeEscalation != false",
+        _offending_containers(spec, _allows_escalation),
+        "must set securityContext.allowPrivilegeEscalation=false",
     )
-    yield "allowPrivilegeEscalation != false", who, f"{must}allowPrivilegeEscalation=false"
-    who = _containers(spec, lambda own: "ALL" not in map(capability, own.capabilities.drop))
-    yield "unrestricted capabilities", who, f'{must}capabilities.drop=["ALL"]'
-    yield from _added(
+    yield _CheckResult(
+        "unrestricted capabilities",
+        _offending_containers(spec, lambda context: "ALL" not in map(capability, context.capabilities.drop)),
+        'must set securityContext.capabilities.drop=["ALL"]',
+    )
+    # The checks of baseline have already reported the capabilities that are not in _CAPABILITIES.
+    yield from _check_added_capabilities(
         spec, "unrestricted capabilities", lambda name: name in _CAPABILITIES - {"NET_BIND_SERVICE"}
     )
     for volume in spec.volumes:
         for field, _ in volume.volumeSource.ListFields():
             if field.name not in _VOLUMES:
-                yield (
-                    "restricted volume types",
-                    f'volume "{volume.name}"',
-                    f'uses restricted volume type "{field.name}"',
-                )
-    who = _pod_or_containers(spec, lambda own: own.HasField("runAsNonRoot") and not own.runAsNonRoot)
-    yield "runAsNonRoot != true", who, "must not set securityContext.runAsNonRoot=false"
-    who = _containers(
-        spec, lambda own: not own.HasField("runAsNonRoot") and not shared.HasField("runAsNonRoot")
+                detail = f'uses restricted volume type "{field.name}"'
+                yield _CheckResult("restricted volume types", f'volume "{volume.name}"', detail)
+    yield _CheckResult(
+        "runAsNonRoot != true",
+        _offending_pod_or_containers(
+            spec, lambda context: context.HasField("runAsNonRoot") and not context.runAsNonRoot
+        ),
+        "must not set securityContext.runAsNonRoot=false",
     )
-    yield "runAsNonRoot != true", who and f"pod or {who}", f"{must}runAsNonRoot=true"
-    who = _pod_or_containers(spec, lambda own: own.HasField("runAsUser") and not own.runAsUser)
-    yield "runAsUser=0", who, "must not set runAsUser=0"
-    who = _containers(spec, lambda own: not own.seccompProfile.type and not shared.seccompProfile.type)
-    yield (
-        "seccompProfile",
-        who and f"pod or {who}",
-        f'{must}seccompProfile.type to "RuntimeDefault" or "Localhost"',
+    if not spec.securityContext.HasField("runAsNonRoot"):
+        containers = _offending_containers(spec, lambda context: not context.HasField("runAsNonRoot"))
+        if containers:
+            detail = "must set securityContext.runAsNonRoot=true"
+            yield _CheckResult("runAsNonRoot != true", f"pod or {containers}", detail)
+    yield _CheckResult(
+        "runAsUser=0",
+        _offending_pod_or_containers(
+            spec, lambda context: context.HasField("runAsUser") and not context.runAsUser
+        ),
+        "must not set runAsUser=0",
     )
+    if not spec.securityContext.seccompProfile.type:
+        containers = _offending_containers(spec, lambda context: not context.seccompProfile.type)
+        if containers:
+            detail = 'must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost"'
+            yield _CheckResult("seccompProfile", f"pod or {containers}", detail)

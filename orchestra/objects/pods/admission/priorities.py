@@ -1,5 +1,7 @@
 """Admission of new pods by PriorityClass: sets their priority and preemption policy.
 
+The store's admission plugin for pods looks up the class and calls `admit`.
+
 Source: Kubernetes' plugin/pkg/admission/priority.
 """
 
@@ -23,7 +25,7 @@ def _system(name: str, value: int, description: str) -> scheduling.PriorityClass
     return made
 
 
-# Pods may name these even before the leader has stored them.
+# The built-in classes, by name. Pods may use them even before the leading master has stored them.
 SYSTEM = {
     made.metadata.name: made
     for made in (
@@ -34,16 +36,18 @@ SYSTEM = {
 
 
 def default_of(classes: Iterable[scheduling.PriorityClass]) -> scheduling.PriorityClass | None:
-    """The class for pods that name none; the lowest of those marked globalDefault."""
+    """Returns the class for pods that name none: the lowest of those with globalDefault, or None."""
     defaults = [each for each in classes if each.globalDefault]
     return min(defaults, key=lambda each: (each.value, each.metadata.name), default=None)
 
 
 def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
-    """Sets a new pod's priority, in place. found: the class that the pod names, or else the default one.
+    """Sets a new pod's priority and preemption policy, in place.
 
-    Returns "", or why Kubernetes would refuse a pod without a class that keeps its own preemption policy.
-    Raises: Forbidden if the class does not exist, or the pod's own priority differs from it.
+    `priority_class` is the class that the pod names, or else the default class; None if there is none.
+    Normally returns "". If a pod without a class sets another preemption policy than the default, it keeps
+    that policy, and the result is the error with which Kubernetes would reject the pod.
+    Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """
     spec = pod.spec
     if found is None and spec.priorityClassName:
@@ -72,7 +76,7 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
 
 
 def keep(spec: core.PodSpec, old: core.PodSpec) -> None:
-    """Gives an updated pod the priority and the preemption policy that the update leaves out."""
+    """Copies the priority and the preemption policy from the old spec, if an update leaves them out."""
     if old.HasField("priority") and not spec.HasField("priority"):
         spec.priority = old.priority
     if old.preemptionPolicy and not spec.preemptionPolicy:

@@ -1,5 +1,8 @@
 """Admission of new pods by RuntimeClass: sets their overhead, node selector and tolerations.
 
+Orchestra's nodes run every pod with their own runtime, whatever the class's handler is. So a pod is rejected
+if its handler promises stronger isolation than that. The store's admission plugin for pods calls `admit`.
+
 Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 """
 
@@ -10,14 +13,14 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
-# Handlers that ask for no more than nodes do: their own runtime, or one that isolates alike.
+# Handlers that Orchestra's own runtime satisfies: its own names, and runtimes with the same isolation.
 _ORDINARY = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
-# Parts of the names of handlers that put a kernel or a virtual machine of its own around a pod.
+# Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOXES = ("firecracker", "gvisor", "kata", "krun", "runsc")
 
 
 def handler_warning(handler: str) -> str:
-    """What becomes of the pods of a class with this handler; "" if they get what it stands for."""
+    """Returns the warning for a RuntimeClass with this handler, or "" if nodes provide what it stands for."""
     if handler in _ORDINARY:
         return ""
     fate = "are refused" if _is_sandbox(handler) else "run like any others"
@@ -34,9 +37,9 @@ def needs_admission(pod: core.Pod) -> bool:
 
 
 def admit(pod: core.Pod, found: node.RuntimeClass | None) -> None:
-    """Applies a RuntimeClass to a new pod, in place. found: the class that the pod names, if it exists.
+    """Applies a RuntimeClass to a new pod, in place. `runtime_class` is None if it is not named or not found.
 
-    Raises: Forbidden if it does not exist, contradicts the pod, or promises a sandbox that no node has.
+    Raises: Forbidden if the named class does not exist, contradicts the pod, or is for a sandboxed runtime.
     """
     spec = pod.spec
     if spec.runtimeClassName and found is None:
@@ -65,7 +68,7 @@ def admit(pod: core.Pod, found: node.RuntimeClass | None) -> None:
 
 
 def _is_same(left: Mapping[str, meta.Quantity], right: Mapping[str, meta.Quantity]) -> bool:
-    """Whether the amounts are equal, however they are written; False if one does not parse."""
+    """Whether two resource lists have equal quantities, in any notation. False if any is malformed."""
     try:
         return left.keys() == right.keys() and all(
             parse_quantity(value.string) == parse_quantity(right[name].string) for name, value in left.items()

@@ -1,4 +1,10 @@
-"""Rules of node affinity, pod affinity and topology spread constraints."""
+"""Validates a pod's node affinity, pod (anti-)affinity and topology spread constraints.
+
+`spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections import Counter
 
@@ -8,7 +14,7 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 _NODE_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
-_UNSATISFIABLE = ("DoNotSchedule", "ScheduleAnyway")
+_WHEN_UNSATISFIABLE_ACTIONS = ("DoNotSchedule", "ScheduleAnyway")
 
 
 def validate_affinity(found: Findings, affinity: core.Affinity, path: str) -> None:
@@ -50,11 +56,13 @@ def _weight(found: Findings, weight: int, path: str) -> None:
 
 
 def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_required: bool) -> None:
+    """Checks a node selector term. As in Kubernetes, only a required term needs valid label values."""
     for index, expression in enumerate(term.matchExpressions):
         item_path = f"{path}.matchExpressions[{index}]"
         _requirement(found, expression, item_path)
-        for number, value in enumerate(expression.values if is_required else ()):
-            found.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
+        if is_required:
+            for number, value in enumerate(expression.values):
+                found.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
     for index, field in enumerate(term.matchFields):
         item_path = f"{path}.matchFields[{index}]"
         if not _requirement(found, field, item_path):
@@ -70,7 +78,7 @@ def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_re
 
 
 def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
-    """Checks the key, and that the values suit the operator. Returns whether all is well."""
+    """Checks the key, and that the values suit the operator. Returns whether the requirement is valid."""
     before = len(found.violations)
     operator = requirement.operator
     values = requirement.values
@@ -102,21 +110,26 @@ def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
 def _label_keys(
     found: Findings, term: core.PodAffinityTerm | core.TopologySpreadConstraint, path: str, field: str
 ) -> None:
-    """Checks the keys whose values a new pod adds to the selector. The selector must not have them too."""
+    """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
+
+    When a pod is created, each of these keys adds a requirement to the selector. So a key that occurs more
+    than once in the selector must have been there already, which is not allowed for matchLabelKeys.
+    """
     keys = getattr(term, field)
     selector = term.labelSelector
     if keys and not term.HasField("labelSelector"):
         found.forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
         return
-    expressed = Counter(each.key for each in selector.matchExpressions)
+    selector_keys = Counter(each.key for each in selector.matchExpressions)
+    selector_keys.update(list(selector.matchLabels))
     for index, key in enumerate(keys):
         found.check(f"{path}.{field}[{index}]", key, names.qualified_name)
-        if field == "matchLabelKeys" and expressed[key] + (key in selector.matchLabels) > 1:
+        if field == "matchLabelKeys" and selector_keys[key] > 1:
             found.invalid(f"{path}.{field}[{index}]", key, "exists in both matchLabelKeys and labelSelector")
 
 
 def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) -> None:
-    """Checks how a pod is spread over nodes or zones."""
+    """Checks the topologySpreadConstraints of the pod spec at `path`."""
     seen = set[tuple[str, str]]()
     for index, constraint in enumerate(spec.topologySpreadConstraints):
         item_path = f"{path}.topologySpreadConstraints[{index}]"
@@ -124,9 +137,9 @@ def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) 
             found.invalid(f"{item_path}.maxSkew", constraint.maxSkew, "must be greater than zero")
         if not constraint.topologyKey:
             found.required(f"{item_path}.topologyKey", "can not be empty")
-        if constraint.whenUnsatisfiable not in _UNSATISFIABLE:
+        if constraint.whenUnsatisfiable not in _WHEN_UNSATISFIABLE_ACTIONS:
             found.not_supported(
-                f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _UNSATISFIABLE
+                f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _WHEN_UNSATISFIABLE_ACTIONS
             )
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
             found.lenient.choice(item_path, constraint, field, ("Honor", "Ignore"))

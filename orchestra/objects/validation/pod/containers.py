@@ -1,4 +1,11 @@
-"""Rules of a container: its command, ports and mounts, and all its other parts."""
+"""Validates one container of a pod. `spec.py` and `ephemeral_containers.py` call it.
+
+The rules for commands, ports, mounts and resize policies are here, and the others in sibling modules. Unlike
+in Kubernetes, a container may have no image: it then runs a program from its node's file system.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Mapping
 
@@ -27,7 +34,10 @@ def validate_container(
     *,
     is_init: bool,
 ) -> None:
-    """Checks a container of the pod `spec`. volumes: the type of each volume of the pod, by name."""
+    """Checks a container of the pod `spec`.
+
+    `volumes` maps the name of each volume of the pod to its type, such as "configMap".
+    """
     _program(found, container, path)
     validate_ports(found, container, path)
     validate_environment(found, container, path, volumes)
@@ -145,7 +155,7 @@ def _recursion(found: Findings, mount: core.VolumeMount, path: str) -> None:
 
 
 def _devices(found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]) -> None:
-    """Checks the claims that a container gets as block devices. Names and paths differ from the mounts'."""
+    """Checks a container's volumeDevices. Their names and paths must also differ from those of its mounts."""
     taken = {
         "name": {mount.name for mount in container.volumeMounts},
         "devicePath": {mount.mountPath for mount in container.volumeMounts},

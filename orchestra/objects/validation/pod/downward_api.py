@@ -1,6 +1,9 @@
-"""Rules of the downward API: fieldRef and resourceFieldRef.
+"""Validates references to the downward API (fieldRef and resourceFieldRef) in variables and volumes.
 
 Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 """
 
 import re
@@ -9,6 +12,7 @@ from orchestra.objects import names
 from orchestra.objects.validation.violations import INVALID, Findings
 from orchestra.pb import core
 
+# The fields that an environment variable may refer to.
 FIELDS = (
     "metadata.name",
     "metadata.namespace",
@@ -20,9 +24,10 @@ FIELDS = (
     "status.podIP",
     "status.podIPs",
 )
-# Only a file can hold all labels; a variable names one: metadata.labels['app'].
+# The fields that a file in a volume may refer to. Only a file can hold all labels or annotations.
 FILE_FIELDS = ("metadata.annotations", "metadata.labels", *FIELDS[:3])
-_KEYED = re.compile(r"metadata\.(?:labels|annotations)\['([^']*)'\]")
+# A reference to a single label or annotation, such as metadata.labels['app']. The groups are map and key.
+_KEYED = re.compile(r"metadata\.(labels|annotations)\['([^']*)'\]")
 _STANDARD = ("cpu", "memory", "ephemeral-storage")
 _BYTE_DIVISORS = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
 _RESOURCES = tuple(f"{which}.{name}" for which in ("limits", "requests") for name in _STANDARD)
@@ -31,7 +36,7 @@ _RESOURCES = tuple(f"{which}.{name}" for which in ("limits", "requests") for nam
 def validate_field(
     found: Findings, selector: core.ObjectFieldSelector, path: str, *, in_file: bool = False
 ) -> None:
-    """Checks a fieldRef. in_file: of a file in a volume, not of a variable."""
+    """Checks a fieldRef. `in_file` is true for a file in a volume, and false for an environment variable."""
     item_path = f"{path}.fieldPath"
     if not selector.fieldPath:
         found.required(item_path)
@@ -41,7 +46,8 @@ def validate_field(
         found.lenient.invalid(item_path, selector.fieldPath, why)
     keyed = _KEYED.fullmatch(selector.fieldPath)
     if keyed is not None:
-        problem = names.qualified_name(keyed[1].lower() if "annotations[" in keyed[0][:21] else keyed[1])
+        map_name, key = keyed.groups()
+        problem = names.qualified_name(key.lower() if map_name == "annotations" else key)
         if problem is not None:
             found.invalid(item_path, selector.fieldPath, problem)
         return

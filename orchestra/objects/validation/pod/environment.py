@@ -1,4 +1,10 @@
-"""Rules of a container's variables. Source: Kubernetes' ValidateEnv and ValidateEnvFrom."""
+"""Validates a container's environment variables (env and envFrom), for `containers.py`.
+
+Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Mapping
 
@@ -13,9 +19,9 @@ _SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
 def validate_environment(
     found: Findings, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks env and envFrom. volumes: the type of each volume of the pod.
+    """Checks env and envFrom. `volumes` maps the name of each volume of the pod to its type.
 
-    A container with a broken reference has never started, unless the reference is optional.
+    An error in an optional reference is lenient, because Orchestra 0.4.0 started such a container.
     """
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
@@ -40,7 +46,7 @@ def validate_environment(
 
 
 def _source_name(text: str) -> str | None:
-    """Kubernetes checks this name as the beginning of one, so it may end in a dash."""
+    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes lets it end in a dash, like a prefix."""
     return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
 
 

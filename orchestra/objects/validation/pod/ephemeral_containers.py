@@ -1,4 +1,7 @@
-"""Rules of ephemeral containers, which `debug` adds to running pods. They are never changed or removed.
+"""Validates ephemeral containers, which `orchestra debug` and `kubectl debug` add to a running pod.
+
+`spec.py` checks the containers themselves. The Pod strategy checks writes to the `ephemeralcontainers`
+subresource, which may add containers but never change or remove them.
 
 Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContainersUpdate.
 """
@@ -6,22 +9,21 @@ Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContaine
 from collections.abc import Mapping
 
 from orchestra.objects.validation.pod.containers import validate_container
+from orchestra.objects.validation.pod.known_annotations import MIRROR
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
-# Fields of containers that ephemeral containers lack: they take no traffic and reserve no resources.
+# An ephemeral container may not set these fields: it receives no traffic and reserves no resources.
 _FORBIDDEN = (
     "ports", "resources", "resizePolicy", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle",
     "restartPolicy", "restartPolicyRules",
 )  # fmt: skip
-# Marks static pods.
-_MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
 
 
 def validate_ephemeral_containers(
     found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks the ephemeral containers of a pod."""
+    """Checks the ephemeral containers of a pod. `volumes` maps each volume's name to its type."""
     others = {container.name for container in (*spec.initContainers, *spec.containers)}
     names = set(others)
     for index, ephemeral in enumerate(spec.ephemeralContainers):
@@ -31,6 +33,7 @@ def validate_ephemeral_containers(
             # Go's clients always send resources, also if they are empty.
             if field.name in _FORBIDDEN and (field.name != "resources" or value.ByteSize()):
                 found.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
+                # Otherwise validate_container would report further errors about the same field.
                 common = _without(common, field.name)
         for number, mount in enumerate(common.volumeMounts):
             for name in ("subPath", "subPathExpr"):
@@ -55,7 +58,7 @@ def _without(common: core.EphemeralContainerCommon, field: str) -> core.Ephemera
 
 def validate_ephemeral_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
-    if _MIRROR_ANNOTATION in old.metadata.annotations:
+    if MIRROR in old.metadata.annotations:
         found.forbidden("", "static pods do not support ephemeral containers")
         return
     written = {

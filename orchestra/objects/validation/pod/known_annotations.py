@@ -1,4 +1,8 @@
-"""Rules of pods' annotations that have a meaning. Source: Kubernetes' ValidatePodSpecificAnnotations."""
+"""Validates the pod annotations that Kubernetes itself interprets, for `spec.py` and `updates.py`.
+
+These are the mirror pod marker, the deletion cost, and the deprecated seccomp and AppArmor annotations.
+Source: Kubernetes' ValidatePodSpecificAnnotations.
+"""
 
 import re
 from collections.abc import Mapping
@@ -8,13 +12,15 @@ from orchestra.objects.pods.restrictions import APP_ARMOR
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
+# Marks the mirror pod that represents a static pod in the API.
 MIRROR = "kubernetes.io/config.mirror"
-# The name of a container follows it.
+# The prefix of a container's seccomp annotation. The container's name follows it.
 SECCOMP = "container.seccomp.security.alpha.kubernetes.io/"
 POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 _DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 _INTEGER = re.compile(r"0|-[0-9]{1,10}|[1-9][0-9]{0,9}")
 _LOCALHOST = "localhost/"
+# The profile type in a security context that corresponds to each annotation value.
 _TYPES = {"runtime/default": "RuntimeDefault", "docker/default": "RuntimeDefault", "unconfined": "Unconfined"}
 
 
@@ -53,13 +59,14 @@ def _seccomp_problem(text: str) -> str | None:
 def _agrees(
     found: Findings, path: str, value: str, profile: core.SeccompProfile | core.AppArmorProfile
 ) -> None:
+    """Checks that an annotation's value names the same profile as the security context, if that has one."""
     is_same = value == _LOCALHOST + profile.localhostProfile or _TYPES.get(value) == profile.type
     if profile.type and not is_same:
         found.forbidden(path, "the profile in annotation and field must match")
 
 
 def validate_annotations_update(found: Findings, new: Mapping[str, str], old: Mapping[str, str]) -> None:
-    """Checks that the annotations which a node has acted on stay as they are."""
+    """Checks that an update keeps the mirror and AppArmor annotations, which the node has already applied."""
     for key in sorted({*new, *old}):
         if (key == MIRROR or key.startswith(APP_ARMOR)) and new.get(key) != old.get(key):
             found.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")

@@ -1,18 +1,22 @@
-"""Rules of the operating system that a pod names, and of its options for Windows, which no node runs.
+"""Validates a pod's `spec.os` and its Windows options, for `spec.py`.
+
+Orchestra has no Windows nodes. The rules exist so that it accepts and rejects the same pods as Kubernetes.
 
 Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
+
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
 """
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
 from orchestra.objects import names
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
-# The fields of security contexts that a pod for Windows may have.
+# The only fields that a security context may have in a Windows pod.
 _ON_WINDOWS = ("windowsOptions", "runAsNonRoot")
+# A Windows user name, optionally preceded by a NetBIOS or DNS domain and a backslash.
 _USER = re.compile(
     r"(?:(?:[^\\/:*?\"<>|.][^\\/:*?\"<>|]{0,14}|[a-zA-Z0-9][-.a-zA-Z0-9]{0,254})\\)?"
     r"(?![. ]+$)[^\"/\\:;|=,+*?<>@\[\]]{1,104}"
@@ -33,17 +37,22 @@ def validate_system(found: Findings, spec: core.PodSpec, path: str) -> None:
             _options(found, context.windowsOptions, f"{at}.windowsOptions")
             if system == "linux":
                 found.forbidden(f"{at}.windowsOptions", "windows options cannot be set for a linux pod")
-        for field, _ in context.ListFields() if system == "windows" else ():
-            if field.name not in _ON_WINDOWS:
-                found.forbidden(f"{at}.{field.name}", "cannot be set for a windows pod")
-    for field, value in spec.ListFields() if system == "windows" else ():
-        is_shared = field.name in ("hostPID", "hostIPC") and value
-        if is_shared or field.name in ("hostUsers", "shareProcessNamespace", "resources"):
-            found.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
+        if system == "windows":
+            for field, _ in context.ListFields():
+                if field.name not in _ON_WINDOWS:
+                    found.forbidden(f"{at}.{field.name}", "cannot be set for a windows pod")
+    if system == "windows":
+        for field, value in spec.ListFields():
+            shares_host_namespace = field.name in ("hostPID", "hostIPC") and value
+            if shares_host_namespace or field.name in ("hostUsers", "shareProcessNamespace", "resources"):
+                found.forbidden(f"{path}.{field.name}", "cannot be set for a windows pod")
     _host_processes(found, spec, path)
 
 
-def _contexts(spec: core.PodSpec, path: str) -> Iterator[tuple[str, Any]]:
+def _contexts(
+    spec: core.PodSpec, path: str
+) -> Iterator[tuple[str, core.PodSecurityContext | core.SecurityContext]]:
+    """Yields each security context with its path: first the pod's, and then those of its containers."""
     yield f"{path}.securityContext", spec.securityContext
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
@@ -66,10 +75,12 @@ def _user_problem(text: str) -> str | None:
 
 
 def _host_processes(found: Findings, spec: core.PodSpec, path: str) -> None:
-    shared, *own = [(at, context.windowsOptions) for at, context in _contexts(spec, path)]
-    of_pod = shared[1]
+    """Checks that either all containers or none are HostProcess containers, which need hostNetwork."""
+    _, *container_contexts = _contexts(spec, path)
+    of_pod = spec.securityContext.windowsOptions
     on_host = []
-    for at, options in own:
+    for at, context in container_contexts:
+        options = context.windowsOptions
         is_set = options.HasField("hostProcess")
         on_host.append(options.hostProcess if is_set else of_pod.hostProcess)
         if is_set and of_pod.HasField("hostProcess") and options.hostProcess != of_pod.hostProcess:

@@ -1,4 +1,8 @@
-"""Rules of probes and lifecycle hooks."""
+"""Validates a container's probes and lifecycle hooks, for `containers.py`.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.pods.signals import SIGNALS
@@ -23,15 +27,17 @@ def validate_probes(found: Findings, container: core.Container, path: str) -> No
 def _probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool) -> None:
     handlers = [field.name for field, _ in probe.handler.ListFields()]
     _one_handler(found, handlers, path, "exec, httpGet, tcpSocket or grpc")
-    _exec(found, probe.handler.exec, "exec" in handlers, path)
-    _http(found, probe.handler.httpGet, "httpGet" in handlers, path)
+    if "exec" in handlers:
+        _exec(found, probe.handler.exec, path)
+    if "httpGet" in handlers:
+        _http(found, probe.handler.httpGet, path)
     if "tcpSocket" in handlers:
         validate_port_reference(found, probe.handler.tcpSocket.port, f"{path}.tcpSocket.port")
     if "grpc" in handlers:
         validate_port_number(found, f"{path}.grpc.port", probe.handler.grpc.port)
     found.at_least(f"{path}.initialDelaySeconds", probe.initialDelaySeconds, 0)
     for field in ("timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"):
-        # 0 becomes the default.
+        # 0 is valid, because it stands for the default.
         found.at_least(f"{path}.{field}", getattr(probe, field), 0)
     if not is_readiness and probe.successThreshold not in (0, 1):
         found.invalid(f"{path}.successThreshold", probe.successThreshold, "must be 1")
@@ -52,7 +58,7 @@ def _probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool)
 
 
 def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
-    """Checks the hooks and the stop signal. No hook sleeps for longer than the pod's grace period."""
+    """Checks the hooks and the stop signal. A sleep hook may not exceed the pod's grace period."""
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
         found.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
     for name, given, handler in (
@@ -64,8 +70,10 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, gr
         item_path = f"{path}.{name}"
         handlers = [field.name for field, _ in handler.ListFields()]
         _one_handler(found, handlers, item_path, "exec, httpGet, tcpSocket or sleep")
-        _exec(found, handler.exec, "exec" in handlers, item_path)
-        _http(found, handler.httpGet, "httpGet" in handlers, item_path)
+        if "exec" in handlers:
+            _exec(found, handler.exec, item_path)
+        if "httpGet" in handlers:
+            _http(found, handler.httpGet, item_path)
         if "tcpSocket" in handlers:
             validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
@@ -84,14 +92,12 @@ def _one_handler(found: Findings, handlers: list[str], path: str, known: str) ->
         found.forbidden(f"{path}.{extra}", f"may not specify more than 1 handler type ({handlers[0]} is set)")
 
 
-def _exec(found: Findings, action: core.ExecAction, given: bool, path: str) -> None:
-    if given and not action.command:
+def _exec(found: Findings, action: core.ExecAction, path: str) -> None:
+    if not action.command:
         found.required(f"{path}.exec.command")
 
 
-def _http(found: Findings, action: core.HTTPGetAction, given: bool, path: str) -> None:
-    if not given:
-        return
+def _http(found: Findings, action: core.HTTPGetAction, path: str) -> None:
     if not action.path:
         found.required(f"{path}.httpGet.path")
     validate_port_reference(found, action.port, f"{path}.httpGet.port")

@@ -1,20 +1,21 @@
-"""Rules of resizing running pods: only cpu and memory of containers can change.
+"""Validates writes to a pod's `resize` subresource, which may change only containers' cpu and memory.
+
+The Pod strategy calls it.
 
 Source: Kubernetes' ValidatePodResize (pkg/apis/core/validation).
 """
 
 from orchestra.objects.pods.qos import qos_class
+from orchestra.objects.validation.pod.known_annotations import MIRROR
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
 _RESIZABLE = ("cpu", "memory")
-# Marks static pods, which change with their file.
-_MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
 
 
 def validate_pod_resize(found: Findings, new: core.Pod, old: core.Pod) -> None:
-    """Checks that amounts change, that none is removed, and that the QoS class stays."""
-    if _MIRROR_ANNOTATION in old.metadata.annotations:
+    """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
+    if MIRROR in old.metadata.annotations:
         found.forbidden("", "static pods cannot be resized")
         return
     if old.spec.resources.requests or old.spec.resources.limits:
@@ -39,7 +40,7 @@ def validate_pod_resize(found: Findings, new: core.Pod, old: core.Pod) -> None:
 
 
 def _keeps_names(found: Findings, new: core.Pod, old: core.Pod, field: str) -> bool:
-    """Checks that a list of containers has the same names in the same order, and returns whether it has."""
+    """Checks that the container list `field` keeps its names and order. Returns whether it does."""
     changed, known = ([each.name for each in getattr(pod.spec, field)] for pod in (new, old))
     if len(changed) != len(known):
         found.forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
@@ -68,5 +69,5 @@ def _container(found: Findings, new: core.Container, old: core.Container, path: 
 
 
 def _restarting(container: core.Container) -> set[str]:
-    """The resources whose change restarts the container."""
+    """Returns the resources whose resize restarts the container."""
     return {each.resourceName for each in container.resizePolicy if each.restartPolicy != "NotRequired"}

@@ -1,4 +1,11 @@
-"""Rules of requests and limits. Source: Kubernetes' validateResourceRequirements and validatePodResources."""
+"""Validates the resource requests, limits and claims of containers and of whole pods.
+
+`containers.py` and `spec.py` call it, and so do the strategies of LimitRanges and RuntimeClasses.
+Source: Kubernetes' validateResourceRequirements and validatePodResources.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Mapping
 
@@ -18,7 +25,7 @@ def may_overcommit(name: str) -> bool:
 
 
 def validate_resources(found: Findings, resources: core.ResourceRequirements, path: str) -> None:
-    """Checks that no amount is negative, and that each request suits its limit."""
+    """Checks each request and limit, and that each request is consistent with its limit."""
     requests = validate_resource_list(found, resources.requests, f"{path}.requests")
     limits = validate_resource_list(found, resources.limits, f"{path}.limits")
     for name, asked in requests.items():
@@ -81,7 +88,7 @@ def _is_whole_pages(name: str, amount: Quantity) -> bool:
 def validate_claims(
     found: Findings, resources: core.ResourceRequirements, known: set[str], path: str
 ) -> None:
-    """Checks the claims on devices that a container uses. known: the names of the pod's claims."""
+    """Checks a container's references to ResourceClaims. `known` has the names in spec.resourceClaims."""
     seen: dict[str, set[str]] = {}
     for index, claim in enumerate(resources.claims):
         item_path = f"{path}.claims[{index}]"
@@ -99,10 +106,11 @@ def validate_claims(
 
 
 def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> None:
-    """Checks the resources of the pod as a whole, and that they hold those of its containers."""
+    """Checks the pod-level resources, and that they cover the requests and limits of the containers."""
     own = spec.resources
     path = f"{path}.resources"
     validate_resources(found, own, path)
+    # The comparisons below need quantities that parse, and errors about those are never lenient.
     if not all(each.lenient for each in found.violations):
         return
     found = found.lenient
@@ -112,8 +120,11 @@ def validate_pod_resources(found: Findings, spec: core.PodSpec, path: str) -> No
         for name in sorted(amounts):
             if not is_pod_level(name):
                 found.not_supported(f"{path}.{field}[{name}]", name, ("cpu", HUGE_PAGES, "memory"))
-    for name, together in sorted(containers_amounts(spec).items()):
-        if name in own.requests and together > amount_of(name, text := own.requests[name].string):
+    for name, total in sorted(containers_amounts(spec).items()):
+        if name not in own.requests:
+            continue
+        text = own.requests[name].string
+        if total > amount_of(name, text):
             why = "must be greater than or equal to aggregate container requests"
             found.invalid(f"{path}.requests[{name}]", text, why)
     for index, container in enumerate(spec.containers):

@@ -1,4 +1,4 @@
-"""Rules of a container's restartPolicy and restartPolicyRules.
+"""Validates a container's restartPolicy and restartPolicyRules, for `containers.py`.
 
 Source: Kubernetes' validateContainerRestartPolicy.
 """

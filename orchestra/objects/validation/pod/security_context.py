@@ -1,4 +1,9 @@
-"""Rules of security contexts. Source: Kubernetes, ValidateSecurityContext and ValidatePodSecurityContext."""
+"""Validates the security contexts of pods and containers, for `spec.py` and `containers.py`.
+
+Source: Kubernetes' ValidateSecurityContext and ValidatePodSecurityContext.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.pods.network import is_network_sysctl
@@ -6,14 +11,17 @@ from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import core
 
+# The highest user or group ID that Kubernetes accepts.
 ID_MAX = 2**31 - 1
 _PROFILE_TYPES = ("Localhost", "RuntimeDefault", "Unconfined")
 _PROFILE_BYTES_MAX = 4095
+# The supported values of each policy field in a pod's security context.
 _POLICIES = {
     "fsGroupChangePolicy": ("Always", "OnRootMismatch"),
     "supplementalGroupsPolicy": ("Merge", "Strict"),
     "seLinuxChangePolicy": ("Recursive",),
 }
+# The prefixes of the sysctls that belong to the IPC namespace.
 _IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 
 
@@ -50,13 +58,14 @@ def validate_container_security(
     if context.privileged:
         detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true"
         found.invalid(path, value=False, detail=detail)
-    # Kubernetes refuses only this spelling, and charts rely on that.
+    # Kubernetes rejects only this spelling, not SYS_ADMIN, and Helm charts rely on that.
     if "CAP_SYS_ADMIN" in context.capabilities.add:
         detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
         found.invalid(path, value=False, detail=detail)
 
 
 def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks that a pod with a user namespace uses no host namespaces and no block devices."""
     why = "when `hostUsers` is false"
     for field in ("hostNetwork", "hostPID", "hostIPC"):
         if getattr(spec, field):
@@ -70,6 +79,7 @@ def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:
 def _shared_fields(
     found: Findings, context: core.SecurityContext | core.PodSecurityContext, path: str
 ) -> None:
+    """Checks the fields that the security contexts of pods and of containers have in common."""
     found.between(f"{path}.runAsUser", context.runAsUser, 0, ID_MAX)
     found.between(f"{path}.runAsGroup", context.runAsGroup, 0, ID_MAX)
     if context.HasField("seccompProfile"):
@@ -100,8 +110,8 @@ def _profile(
 def _sysctls(found: Findings, spec: core.PodSpec, path: str) -> None:
     seen = set[str]()
     for index, sysctl in enumerate(spec.securityContext.sysctls):
-        # kernel/msgmax and kernel.msgmax are the same.
         item_path = f"{path}[{index}].name"
+        # kernel/msgmax and kernel.msgmax name the same sysctl.
         dotted = sysctl.name.replace("/", ".")
         if found.check_required(item_path, sysctl.name, names.sysctl_name):
             found.unique(item_path, dotted, seen)

@@ -1,4 +1,11 @@
-"""Rules of pods and pod templates."""
+"""Validates pods and pod templates. The strategies of Pods and of all workloads come here.
+
+`validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
+remaining fields itself. Source: Kubernetes' ValidatePodSpec.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -25,7 +32,7 @@ _TOLERATION_OPERATORS = ("Equal", "Exists")
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 PREEMPTION_POLICIES = ("PreemptLowerPriority", "Never")
 _SECONDS_MAX = 2**31 - 1
-# Larger specs are not cached.
+# The result of validation is cached only for encoded specs up to this size.
 _CACHED_BYTES_MAX = 16 * 1024
 
 
@@ -41,14 +48,14 @@ def validate_pod(found: Findings, pod: core.Pod) -> None:
 
 @lru_cache(maxsize=64)
 def _is_valid_spec(data: bytes) -> bool:
-    """Whether an encoded spec is valid. The cache serves pods of one template, whose specs are equal."""
+    """Whether an encoded spec is valid. It is cached, because the pods of a template have equal specs."""
     found = Findings()
     _validate_runnable(found, core.PodSpec.FromString(data))
     return not found.violations
 
 
 def _validate_runnable(found: Findings, spec: core.PodSpec) -> None:
-    """Checks the spec of a pod. A template may leave its images to a program that fills them in."""
+    """Checks a pod's spec. Its images must be complete, whereas a template's may be filled in later."""
     validate_pod_spec(found, spec, "spec")
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
@@ -116,6 +123,7 @@ def validate_pod_spec(found: Findings, spec: core.PodSpec, path: str) -> None:
 
 
 def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]) -> None:
+    """Checks each container, and that their names and host ports are unique."""
     if not spec.containers:
         found.required(f"{path}.containers", "a pod needs at least one container")
     seen = set[str]()
@@ -147,6 +155,7 @@ def _containers(found: Findings, spec: core.PodSpec, path: str, volumes: Mapping
 
 
 def _names(found: Findings, spec: core.PodSpec, path: str) -> None:
+    """Checks the fields that name other objects or hosts."""
     for field, value, check in (
         ("nodeName", spec.nodeName, names.dns_subdomain),
         ("serviceAccountName", spec.serviceAccountName, names.dns_subdomain),
@@ -200,7 +209,7 @@ def _device_claims(found: Findings, spec: core.PodSpec, path: str) -> None:
 
 
 def validate_tolerations(found: Findings, spec: core.PodSpec | node.Scheduling, path: str) -> None:
-    """Checks tolerations."""
+    """Checks the tolerations of a pod spec, or of a RuntimeClass's `scheduling`, which is at `path`."""
     for index, toleration in enumerate(spec.tolerations):
         item_path = f"{path}.tolerations[{index}]"
         if toleration.key:

@@ -1,4 +1,10 @@
-"""Rules of pod status, which agents report."""
+"""Validates writes to a pod's status, most of which come from its node's agent. The Pod strategy calls it.
+
+This runs very often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated
+fields.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 from orchestra.objects import names
 from orchestra.objects.pods.phases import PHASES
@@ -10,7 +16,7 @@ from orchestra.pb import core
 
 
 def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
-    """Checks a status. A container that ended under restartPolicy Never cannot run again."""
+    """Checks a new status. A container that has terminated under restartPolicy Never may not run again."""
     status = new.status
     found.one_of("status.phase", status.phase, PHASES)
     if status.nominatedNodeName:
@@ -51,6 +57,7 @@ def _addresses(found: Findings, status: core.PodStatus) -> None:
     ):
         addresses = [each.ip for each in listed[:]]
         if addresses in ([], [first]):
+            # This is the usual case, with at most one address.
             continue
         for index, address in enumerate(addresses):
             found.check(f"status.{field}s[{index}]", address, ip_problem)
@@ -61,7 +68,7 @@ def _addresses(found: Findings, status: core.PodStatus) -> None:
 
 
 def _run_once(spec: core.PodSpec) -> set[str]:
-    """The containers that are never restarted."""
+    """Returns the names of the containers that are never restarted."""
     containers = (*spec.initContainers, *spec.containers)
     if any(rule.action == "RestartAllContainers" for c in containers for rule in c.restartPolicyRules):
         return set()

@@ -1,6 +1,13 @@
-"""Rules of updating pods."""
+"""Validates updates of a pod, whose spec is immutable except for a few fields. The Pod strategy calls it.
 
-from typing import Any
+The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in a copy of the new spec, and
+report every difference from the old spec that remains.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
+
+from typing import Literal
 
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_field
@@ -15,13 +22,15 @@ _MUTABLE = (
     "`spec.tolerations` (only additions to existing tolerations),"
     "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
 )
+# At most this many changed fields are reported.
 _PATHS_MAX = 20
+_RevertedField = Literal["nodeName", "activeDeadlineSeconds", "terminationGracePeriodSeconds"]
 
 
 def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     """Checks that only images, tolerations, deadlines and scheduling gates change.
 
-    A pod keeps the node that it is bound to.
+    While a pod has scheduling gates, its node selector and node affinity may also be narrowed.
     """
     _fencing(found, new, old)
     if new.metadata.annotations != old.metadata.annotations:
@@ -65,7 +74,7 @@ def _forbid_change(found: Findings, path: str) -> None:
 
 
 def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
-    """While a pod has scheduling gates, the choice of its nodes may be narrowed. Reverts such changes."""
+    """Checks that a gated pod's node selector and affinity are only narrowed. Undoes that in `reverted`."""
     if any(reverted.nodeSelector.get(key) != value for key, value in old.nodeSelector.items()):
         why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
         found.invalid("spec.nodeSelector", dict(reverted.nodeSelector), why)
@@ -89,13 +98,17 @@ def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> No
 
 
 def _fencing(found: Findings, new: core.Pod, old: core.Pod) -> None:
-    """The agent reads the annotation when the pod starts, and the masters rely on what it has read."""
+    """Forbids changing the annotation that keeps a StatefulSet's pod from running twice (see `fencing.py`).
+
+    The node's agent reads it only when the pod starts, and the masters must act on the same value.
+    """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
         found.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
 
 
-def _carry(target: Any, source: Any, field: str) -> None:
+def _carry(target: core.PodSpec, source: core.PodSpec, field: _RevertedField) -> None:
+    """Copies a scalar field, or clears it if `source` does not have it."""
     if source.HasField(field):
         setattr(target, field, getattr(source, field))
     else:
@@ -117,6 +130,7 @@ def _deadline(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
 
 
 def _images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+    """Undoes the changes of images in `reverted`, and checks that no container is added or removed."""
     for field, changed, before in (
         ("containers", reverted.containers, old.containers),
         ("initContainers", reverted.initContainers, old.initContainers),
@@ -132,14 +146,14 @@ def _images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
                 if known.HasField("image"):
                     container.image = known.image
                 elif not known.HasField("imagePullPolicy"):
-                    # Defaulted when the image was added.
+                    # The pull policy got its default only when this update added the image.
                     container.ClearField("imagePullPolicy")
 
 
 def _tolerations(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
-    """Checks that no toleration is removed. tolerationSeconds may change."""
-
+    """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
     kept = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
+    # An empty operator means Equal. Kubernetes still rejects a change between the two, but 0.4.0 did not.
     alike = {(key, operator or "Equal", value, effect) for key, operator, value, effect in kept}
     for each in old.tolerations:
         if (each.key, each.operator, each.value, each.effect) not in kept:
@@ -149,8 +163,8 @@ def _tolerations(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
             return
 
 
-def changed_paths(new: Any, old: Any, path: str) -> list[str]:
-    """The innermost paths at which two JSON values differ."""
+def changed_paths(new: object, old: object, path: str) -> list[str]:
+    """Returns the innermost paths at which two JSON values differ. Both values are at `path`."""
     if isinstance(new, dict) and isinstance(old, dict):
         paths: list[str] = []
         for key in (*new, *(key for key in old if key not in new)):

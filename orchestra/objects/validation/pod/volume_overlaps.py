@@ -22,7 +22,7 @@ class _File(NamedTuple):
 
 
 def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
-    """Warns of each pair of files in which one path equals the other, or is a folder of the other."""
+    """Warns of each pair of files whose paths are equal, or of which one is a parent folder of the other."""
     source = volume.volumeSource
     for description, files in (
         (f'ConfigMap "{source.configMap.localObjectReference.name}"', _files(source.configMap.items)),
@@ -50,12 +50,14 @@ def _projected_files(projected: core.ProjectedVolumeSource) -> Iterator[_File]:
 
 
 def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
-    """Yields the overlapping pairs, the later file first. It compares no files that do not overlap."""
+    """Yields each overlapping pair, with the later file first. It avoids comparing all pairs."""
+    # By path with a trailing slash: the files at that path, each with its position in `files`.
     numbered: defaultdict[str, list[tuple[int, _File]]] = defaultdict(list)
     for number, file in enumerate(files):
         if file.path:
             numbered[f"{file.path}/"].append((number, file))
-    # In sorted order, a folder is directly followed by everything in it.
+    # In sorted order, a folder is directly followed by everything in it. So this stack holds the current
+    # path and all of its ancestors that are paths of files too.
     folders: list[str] = []
     for path in sorted(numbered):
         while folders and not path.startswith(folders[-1]):
@@ -64,5 +66,6 @@ def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
         for one in numbered[path]:
             for folder in folders:
                 for other in numbered[folder]:
+                    # Two files with the same path would otherwise be reported in both orders.
                     if folder != path or other < one:
                         yield max(one, other)[1], min(one, other)[1]

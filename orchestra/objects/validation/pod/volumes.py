@@ -1,4 +1,11 @@
-"""Rules of a pod's volumes."""
+"""Validates the volumes in a pod spec, for `spec.py`.
+
+The volume types that only pods have are checked here. `volume_sources.py` checks the types that
+PersistentVolumes have too.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from collections.abc import Iterable
 from typing import Any
@@ -14,7 +21,8 @@ from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
 
 _MODE_MAX = 0o777
-# For each selection of trust bundles the leader reads all bundles of a signer.
+# Limits the trust bundle projections that select by signer. For each, the leading master has to read all of
+# the signer's ClusterTrustBundles.
 _SELECTIONS_MAX = 16
 _TOKEN_SECONDS_MIN = 600
 _TOKEN_SECONDS_MAX = 2**32
@@ -22,7 +30,7 @@ _WITH_MODE = ("secret", "configMap", "downwardAPI", "projected")
 
 
 def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str, str]:
-    """Checks the volumes of a pod. Returns the type of each by its name, which mounts refer to."""
+    """Checks the volumes of a pod. Returns a map from each volume's name to its type, such as "secret"."""
     if not spec.volumes:
         return {}
     parts = (part for volume in spec.volumes for part in volume.volumeSource.projected.sources)
@@ -34,6 +42,7 @@ def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
+        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it.
         has_run = volume.name not in mounted
         if found.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             found.duplicate(f"{item_path}.name", volume.name)
@@ -48,9 +57,11 @@ def validate_volumes(found: Findings, spec: core.PodSpec, path: str) -> dict[str
 
 
 def validate_ephemeral_claims(found: Findings, pod: core.Pod) -> None:
-    """Checks the names of the claims that are made for a pod's ephemeral volumes."""
+    """Checks the names of the PersistentVolumeClaims that will be created for a pod's ephemeral volumes."""
     made = {claim_name(pod, each) for each in pod.spec.volumes if each.volumeSource.HasField("ephemeral")}
-    for index, volume in enumerate(pod.spec.volumes if made else ()):
+    if not made:
+        return
+    for index, volume in enumerate(pod.spec.volumes):
         name = claim_name(pod, volume)
         if volume.volumeSource.HasField("ephemeral"):
             if len(name) > names.SUBDOMAIN_LENGTH_MAX:
@@ -62,7 +73,7 @@ def validate_ephemeral_claims(found: Findings, pod: core.Pod) -> None:
 
 
 def _details(found: Findings, name: str, source: Any, path: str) -> None:
-    """Checks the types of volume that only pods have."""
+    """Checks the volume types that only pods have. `source` is the VolumeSource's field `name`."""
     if name in _WITH_MODE:
         _mode(found, source.defaultMode, f"{path}.defaultMode")
     if name == "configMap" and not source.localObjectReference.name:
@@ -82,7 +93,7 @@ def _details(found: Findings, name: str, source: Any, path: str) -> None:
 
 
 def _claim_template(found: Findings, source: core.EphemeralVolumeSource, path: str) -> None:
-    """A pod waits for the claim of each ephemeral volume, so none with an invalid claim has ever run."""
+    """Checks an ephemeral volume. Errors in its spec are never lenient, since its pod could never start."""
     if not source.HasField("volumeClaimTemplate"):
         found.required(path)
         return
@@ -172,6 +183,7 @@ def _mode(found: Findings, mode: int, path: str) -> None:
 
 
 def _inner_path(found: Findings, inner: str, path: str) -> None:
+    """Checks the path of a file inside a volume. Names that begin with `..` are reserved for updates."""
     if not inner:
         found.required(path)
     elif found.check(path, inner, names.local_path) and inner.startswith(".."):

@@ -1,4 +1,6 @@
-"""Warnings about pod specs that are valid and do not work as their author may expect.
+"""Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
+
+The strategies of Pods and workloads return these warnings, and the API and the command line show them.
 
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
@@ -23,6 +25,7 @@ from orchestra.objects.validation.violations import WholeSentence
 from orchestra.pb import core, meta
 
 _IN_BYTES = ("memory", "ephemeral-storage", "storage")
+# The volume types, projection sources and emptyDir media that Orchestra's nodes support.
 _VOLUMES = (
     "emptyDir",
     "hostPath",
@@ -43,8 +46,8 @@ _PORTS_COMPARED_MAX = 16
 
 
 def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
-    """The warnings about a pod, or a template at `path`, in the order of its fields."""
-    prefix = path and f"{path}."
+    """Yields the warnings about a pod (`path` is ""), or about the pod template at `path`."""
+    prefix = f"{path}." if path else ""
     yield from annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, fate in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", fate)
@@ -55,7 +58,7 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
 
 @lru_cache(maxsize=64)
 def _has_warnings(data: bytes) -> bool:
-    """Whether an encoded spec has any. The cache serves pods of one template, whose specs are equal."""
+    """Whether an encoded spec has warnings. It is cached, because the pods of a template have equal specs."""
     return any(_spec(core.PodSpec.FromString(data), ""))
 
 
@@ -108,7 +111,7 @@ def _ports(spec: core.PodSpec, path: str) -> Iterator[Violation]:
 
 
 def _port_clash(port: core.ContainerPort, other: core.ContainerPort) -> str:
-    """Says how two ports with the same number and protocol clash, or returns "" if they do not."""
+    """Returns the adjective for a conflict between two ports with the same number and protocol, or ""."""
     if port.hostIP == other.hostIP and port.hostPort == other.hostPort:
         return "duplicate"
     if not port.hostPort or not other.hostPort:
@@ -146,7 +149,7 @@ def _environment(container: core.Container, path: str, names: set[str]) -> Itera
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
         reference = f"$({variable.name})"
-        # A value that builds on the previous one is meant to hide it.
+        # A value that extends the previous one, such as PATH=$(PATH):/opt, hides it on purpose.
         if variable.name in seen and (reference not in variable.value or reference == variable.value):
             message = f'hides previous definition of "{variable.name}", which may be dropped when using apply'
             yield Violation(item_path, message)
@@ -161,7 +164,7 @@ def _environment(container: core.Container, path: str, names: set[str]) -> Itera
 def fractional_bytes(
     resources: core.ResourceRequirements | core.VolumeResourceRequirements, path: str
 ) -> Iterator[Violation]:
-    """Warns of amounts such as `memory: 100m`, where 100M is meant."""
+    """Warns of fractional numbers of bytes, such as `memory: 100m` where 100M is meant."""
     yield from _fractional_amounts(resources.limits, f"{path}.limits")
     yield from _fractional_amounts(resources.requests, f"{path}.requests")
 
@@ -232,7 +235,7 @@ def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:
         yield from ip_warnings(server, f"{path}.dnsConfig.nameservers[{index}]")
     for index, option in enumerate(spec.dnsConfig.options):
         if option.name and not is_word(option.name + option.value):
-            yield Violation(f"{path}.dnsConfig.options[{index}]", "it is left out: use no blanks")
+            yield Violation(f"{path}.dnsConfig.options[{index}]", "it is ignored, because it has whitespace")
     if spec.hostnameOverride and not is_hostname(spec.hostnameOverride):
         message = f"this is no DNS name of at most {HOSTNAME_MAX} characters, and is ignored"
         yield Violation(f"{path}.hostnameOverride", message)

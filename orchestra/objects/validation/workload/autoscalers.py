@@ -1,14 +1,15 @@
-"""Rules of a HorizontalPodAutoscaler's spec."""
+"""Validates the spec of a HorizontalPodAutoscaler (autoscaling/v2), for that kind's strategy."""
 
-from typing import Any
+from typing import Any, Final, Literal
 
 from orchestra.objects import names
 from orchestra.objects.validation.field_checks import choice, each, present
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import autoscaling_v2 as v2
 
-# The field of each type of metric, in the order in which Kubernetes looks for them.
-_SOURCES = {
+_SourceField = Literal["object", "external", "pods", "resource", "containerResource"]
+# The field of a MetricSpec that belongs to each metric type, in the order in which Kubernetes looks for them.
+_SOURCES: Final[dict[str, _SourceField]] = {
     "Object": "object",
     "External": "external",
     "Pods": "pods",
@@ -21,7 +22,7 @@ _PERIOD_SECONDS_MAX = 1800
 
 
 def validate_autoscaler(found: Findings, spec: v2.HorizontalPodAutoscalerSpec) -> None:
-    """Checks a spec that has its defaults."""
+    """Checks a spec whose defaults have been set."""
     found.at_least("spec.minReplicas", spec.minReplicas, 1)
     if spec.maxReplicas < 1:
         found.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than 0")
@@ -50,7 +51,7 @@ def _reference(found: Findings, reference: v2.CrossVersionObjectReference, path:
         found.invalid(f"{path}.apiVersion", reference.apiVersion, "must be <group>/<version>, or v1")
 
 
-def _metric(found: Findings, metric: Any, path: str) -> None:
+def _metric(found: Findings, metric: v2.MetricSpec, path: str) -> None:
     present(found, f"{path}.type", metric.type, "must specify a metric source type")
     choice(found, f"{path}.type", metric.type, sorted(_SOURCES))
     given = [field for field in _SOURCES.values() if metric.HasField(field)]
@@ -64,10 +65,13 @@ def _metric(found: Findings, metric: Any, path: str) -> None:
             found.forbidden(f"{path}.{field}", "must populate the given metric source only")
 
 
-def _source(found: Findings, field: str, source: Any, path: str) -> None:
+def _source(found: Findings, field: _SourceField, source: Any, path: str) -> None:
+    """Checks a metric source. `source` is the MetricSpec's field `field`, which decides its type."""
     target = source.target
     at = f"{path}.target"
-    total, average, share = map(target.HasField, ("value", "averageValue", "averageUtilization"))
+    total = target.HasField("value")
+    average = target.HasField("averageValue")
+    share = target.HasField("averageUtilization")
     _target(found, target, at)
     if field in ("resource", "containerResource"):
         present(found, f"{path}.name", source.name, "must specify a resource name")
@@ -108,7 +112,7 @@ def _container_resource(name: str) -> str | None:
     return names.qualified_name(name)
 
 
-def _target(found: Findings, target: Any, path: str) -> None:
+def _target(found: Findings, target: v2.MetricTarget, path: str) -> None:
     present(found, f"{path}.type", target.type, "must specify a metric target type")
     if target.type not in ("Utilization", "Value", "AverageValue"):
         found.invalid(f"{path}.type", target.type, "must be either Utilization, Value, or AverageValue")

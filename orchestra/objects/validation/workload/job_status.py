@@ -1,6 +1,10 @@
-"""Rules of a Job's status, which the controller of another program may write too.
+"""Validates writes to a Job's status, for the Job strategy.
+
+With `spec.managedBy`, the writer may be an external controller.
 
 Source: Kubernetes' ValidateJobStatusUpdate.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
 """
 
 from collections.abc import Iterator
@@ -14,13 +18,14 @@ _FINAL = (jobs.COMPLETE, jobs.FAILED)
 
 
 def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None:
-    """Checks counts and indexes, that the parts of the status agree, and that a finished Job stays so."""
+    """Checks counters and indexes, that the status is consistent, and that a finished Job stays finished."""
     status = new.status
     before = old.status
     for field in ("active", "succeeded", "failed", "ready", "terminating"):
         found.at_least(f"status.{field}", getattr(status, field), 0)
     for field in ("completedIndexes", "failedIndexes"):
-        if (text := getattr(status, field)) != getattr(before, field):
+        text = getattr(status, field)
+        if text != getattr(before, field):
             _indexes(found, new.spec, field, text)
     seen: set[str] = set()
     for uid in (*status.uncountedTerminatedPods.succeeded, *status.uncountedTerminatedPods.failed):
@@ -33,6 +38,7 @@ def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None
             judged.invalid("status.conditions", name, f"the condition {name} is final")
     if now.issuperset(_FINAL):
         found.invalid("status.conditions", sorted(now), "a job cannot be both Complete and Failed")
+    # An inconsistency that the stored status already has must not block updates.
     known = set(_contradictions(old))
     for field, why in _contradictions(new):
         if (field, why) not in known:
@@ -55,7 +61,7 @@ def _indexes(found: Findings, spec: batch.JobSpec, field: str, text: str) -> Non
 
 
 def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
-    """Yields each field that does not agree with the rest of the status, and why."""
+    """Yields the name of each field that contradicts the rest of the status, with the error message."""
     status = job.status
     true = _true_conditions(job.status)
     for final, first in ((jobs.COMPLETE, jobs.SUCCESS_CRITERIA_MET), (jobs.FAILED, jobs.FAILURE_TARGET)):
@@ -81,17 +87,19 @@ def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:
 
 
 def _progress(found: Findings, new: batch.Job, before: batch.JobStatus) -> None:
+    """Checks that counters do not decrease, and that the start and completion times do not change."""
     spec = new.spec
     status = new.status
+    # An elastic Indexed Job can be scaled down, and then no longer counts the removed indexes as succeeded.
     is_elastic = jobs.is_indexed(spec) and spec.completions == spec.parallelism
-    for field in ("failed",) if is_elastic else ("failed", "succeeded"):
-        if (count := getattr(status, field)) < getattr(before, field):
+    counters = ("failed",) if is_elastic else ("failed", "succeeded")
+    for field in counters:
+        count = getattr(status, field)
+        if count < getattr(before, field):
             found.invalid(f"status.{field}", count, f"cannot decrease the {field} counter")
-    if before.completionTime.seconds and status.completionTime.seconds not in (
-        0,
-        before.completionTime.seconds,
-    ):
+    completed_at = before.completionTime.seconds
+    if completed_at and status.completionTime.seconds not in (0, completed_at):
         found.immutable("status.completionTime", status.completionTime)
-    is_resting = spec.suspend or jobs.true_condition(before, jobs.SUSPENDED)
-    if before.startTime.seconds not in (0, status.startTime.seconds) and not is_resting:
+    is_suspended = spec.suspend or jobs.true_condition(before, jobs.SUSPENDED)
+    if before.startTime.seconds not in (0, status.startTime.seconds) and not is_suspended:
         found.required("status.startTime", "startTime cannot be removed for unsuspended job")

@@ -1,4 +1,7 @@
-"""Rules of a Job's spec, which a CronJob's template has too, and of its updates."""
+"""Validates a Job's spec and its updates, for the strategies of Jobs and CronJobs.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 import re
 
@@ -13,8 +16,9 @@ from orchestra.objects.workloads.indexes import Indexes
 from orchestra.objects.workloads.templates import comparable_pod, same_template
 from orchestra.pb import batch, core
 
-# These keep the lists of indexes in a status within the size of an object.
+# These two limits keep the lists of indexes in a Job's status within the maximum size of an object.
 _INDEXES_MAX = 100_000
+# Applies to a Job with more than _INDEXES_MAX completions.
 _FAILED_INDEXES_OF_MANY_MAX = 10_000
 _RULES_MAX = 20
 _EXIT_CODES_MAX = 255
@@ -34,7 +38,7 @@ _IMMUTABLE = (
 
 
 def validate_job_spec(found: Findings, spec: batch.JobSpec, path: str) -> None:
-    """Checks everything but the selector."""
+    """Checks a Job's spec, or a CronJob's template of one, except for the selector."""
     for field in _COUNTS:
         found.at_least(f"{path}.{field}", getattr(spec, field), 0)
     found.choice(path, spec, "completionMode", ("NonIndexed", "Indexed"))
@@ -98,6 +102,7 @@ def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
 
 
 def _parsed(found: Findings, path: str, text: str) -> Indexes:
+    """Parses a list of indexes such as `1,3-5`. If it is malformed, reports that and returns no indexes."""
     try:
         return Indexes.parse(text)
     except ValueError as problem:
@@ -154,7 +159,7 @@ def _exit_codes(
 
 
 def validate_job_selector(found: Findings, job: batch.Job) -> None:
-    """Checks that the selector matches the template, and without manualSelector no other Job's pods."""
+    """Checks that the selector matches the template. Without manualSelector, it must be the generated one."""
     selector = job.spec.selector
     labels = dict(job.spec.template.metadata.labels)
     before = len(found.violations)
@@ -172,7 +177,7 @@ def validate_job_selector(found: Findings, job: batch.Job) -> None:
 
 
 def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None:
-    """Checks that what the pods do, and how they are counted, stays as it is."""
+    """Checks that an update changes neither the work of the Job's pods nor how they are counted."""
     now, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
     for field in _IMMUTABLE:
         if now.get(field) != before.get(field):
@@ -186,15 +191,18 @@ def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None
                 new.spec.completions,
                 "can only change together with parallelism, to the same value",
             )
-    resting = old.spec.suspend and not old.status.active
+    is_idle = old.spec.suspend and not old.status.active
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
-    if not (resting and _work(new) == _work(old)):
+    if not (is_idle and _work(new) == _work(old)):
         found.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
 
 
 def _work(job: batch.Job) -> core.PodSpec:
-    """The pods' spec without their placement and size, which a queue may set while the Job is suspended."""
+    """Returns the pod spec without scheduling directives and resources.
+
+    A queueing controller may change those while the Job is suspended and has no active pods.
+    """
     spec = comparable_pod(job.spec.template).spec
     for field in ("affinity", "nodeSelector", "tolerations", "schedulingGates"):
         spec.ClearField(field)

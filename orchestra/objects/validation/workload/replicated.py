@@ -1,4 +1,9 @@
-"""Rules that ReplicationControllers, ReplicaSets and Deployments share."""
+"""Validation rules that the workloads with long-running pods share.
+
+The strategies of ReplicationControllers, ReplicaSets, Deployments, StatefulSets and DaemonSets call them.
+
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+"""
 
 from typing import Literal, Protocol
 
@@ -55,7 +60,7 @@ def _selector(found: Findings, spec: TemplateSpec) -> None:
 
 
 def validate_template(found: Findings, template: core.PodTemplateSpec) -> None:
-    """Checks the template of pods that are kept running."""
+    """Checks the template of long-running pods, which must always restart and may have no deadline."""
     validate_pod_template(found, template, "spec.template")
     policy = template.spec.restartPolicy
     if policy in ("OnFailure", "Never"):
@@ -74,14 +79,16 @@ def validate_replicas(found: Findings, spec: _Spec) -> None:
 
 
 def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
-    """Checks that no count of a status is negative, and that available <= ready <= all replicas."""
+    """Checks that no counter in a status is negative, and that available <= ready <= replicas."""
     negative = [field.name for field, value in status.ListFields() if isinstance(value, int) and value < 0]
     for name in negative:
         found.at_least(f"status.{name}", getattr(status, name), 0)
     if negative:
         return
     for name in ("fullyLabeledReplicas", "updatedReplicas", "currentReplicas"):
-        if (count := getattr(status, name, 0)) > status.replicas:
+        # Each kind has only some of these fields.
+        count = getattr(status, name, 0)
+        if count > status.replicas:
             found.lenient.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
     validate_collisions(found, status, old)
     if status.readyReplicas > status.replicas:
@@ -95,13 +102,14 @@ def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
 
 
 def validate_collisions(found: Findings, status: object, old: object) -> None:
-    """Checks that collisionCount, where a status has one, does not fall."""
-    if (count := getattr(status, "collisionCount", 0)) < getattr(old, "collisionCount", 0):
+    """Checks that collisionCount does not decrease. Not every kind's status has that field."""
+    count = getattr(status, "collisionCount", 0)
+    if count < getattr(old, "collisionCount", 0):
         found.lenient.invalid("status.collisionCount", count, "cannot be decremented")
 
 
 def validate_share(found: Findings, share: meta.IntOrString, path: str) -> int | None:
-    """The number or the percentage, None if it is neither."""
+    """Checks a value such as maxSurge. Returns its number or its percentage, or None if it is invalid."""
     if not intstr.is_string(share):
         return share.intVal if found.at_least(path, share.intVal, 0) else None
     percent = intstr.percent(share)

@@ -1,4 +1,9 @@
-"""Rules of the annotations by which a workload sleeps, and warnings where they cannot work."""
+"""Validates the annotations for scale to zero, and warns where they have no effect.
+
+A workload with the annotation SLEEP_AFTER *falls asleep* (is scaled to zero replicas) when it has been idle
+for that long, and *wakes* at the next connection. While it sleeps, the annotation ASLEEP records the replica
+count to restore. `orchestra.objects.generic.validation` calls this module. See docs/scale-to-zero.md.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -22,6 +27,7 @@ from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
 from orchestra.pb import core
 
+# The kinds that support scale to zero.
 SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     DEPLOYMENT,
     STATEFUL_SET,
@@ -35,10 +41,11 @@ _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationControl
 
 
 def parse_idle_ns(text: str) -> int:
-    """Parses an idle time: a duration as Go writes it, which may begin with days. Raises: ValueError."""
-    if (found := _DAYS.fullmatch(text)) is None:
+    """Parses SLEEP_AFTER: a Go duration, optionally preceded by days (`1d12h`). Raises: ValueError."""
+    with_days = _DAYS.fullmatch(text)
+    if with_days is None:
         return parse_duration_ns(text)
-    return parse_duration_ns(f"{int(found[1]) * 24}h{found[2]}")
+    return parse_duration_ns(f"{int(with_days[1]) * 24}h{with_days[2]}")
 
 
 def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
@@ -64,7 +71,7 @@ def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
 def sleeping_warnings(
     obj: UntypedObject, template: core.PodTemplateSpec | None = None
 ) -> Iterator[Violation]:
-    """Warns of an idle time that is misspelt, or stands where it has no effect."""
+    """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect."""
     kind = kind_of(obj)
     if kind in SLEEPING_KINDS:
         target = f"the {kind.kind} itself"
@@ -87,14 +94,15 @@ def sleeping_warnings(
 
 
 def _meant(keys: Mapping[str, str]) -> list[str]:
-    """The keys that are SLEEP_AFTER or an attempt at it."""
-    found = []
+    """Returns the keys that are SLEEP_AFTER, or probably a misspelling of it."""
+    similar = []
     for key in keys:
         domain, _, name = key.lower().rpartition("/")
+        # This cheap test spares nearly every object the slow comparison, and the import.
         if name.startswith("sl") and (not domain or domain.startswith("orch")):
             from difflib import SequenceMatcher
 
             is_near = SequenceMatcher(None, name[:64], "sleep-after").ratio() >= 0.8
             if is_near or (domain and name.startswith("sleep")):
-                found.append(key)
-    return sorted(found)
+                similar.append(key)
+    return sorted(similar)

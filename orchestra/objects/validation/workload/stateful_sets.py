@@ -1,4 +1,7 @@
-"""Rules of StatefulSets."""
+"""Validates the spec of a StatefulSet, for that kind's strategy.
+
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+"""
 
 from orchestra.objects import intstr, names
 from orchestra.objects.copying import copy_field
@@ -11,7 +14,7 @@ from orchestra.pb import apps
 
 
 def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
-    """Checks the spec."""
+    """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
     spec = obj.spec
     _templates(found, spec)
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
@@ -33,15 +36,16 @@ def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
 
 
 def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
-    """Checks the claim templates, and the pod template with their volumes added, since it mounts them."""
+    """Checks the claim templates, and the pod template with a volume added for each claim template."""
     whole = apps.StatefulSetSpec(template=spec.template)
     copy_field("selector", whole, spec)
-    # The controller sets both.
+    # The controller overwrites both fields, so their values in the template do not matter.
     whole.template.spec.ClearField("hostname")
     whole.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if found.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
+            # The ordinal "0" stands for any pod of the set.
             add_claims(whole.template.spec, [claim], "0")
         validate_claim_spec(found, claim.spec, f"{path}.spec")
     validate_template_and_selector(found, whole)
