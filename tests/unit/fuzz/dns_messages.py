@@ -6,8 +6,8 @@ from ipaddress import ip_address
 import dns.message
 
 from orchestra_agent.network.dns import messages
-from orchestra_agent.network.dns.cache import Cache
-from orchestra_agent.network.dns.exchange import reply_to
+from orchestra_agent.network.dns.cache import AnswerCache
+from orchestra_agent.network.dns.exchange import decode_reply_to
 from orchestra_agent.network.dns.zone import Zone
 from tests.unit.agents.network.dns.samples import NETWORK, OWN, WEB, reply_with, shop
 
@@ -22,11 +22,11 @@ def dns_queries(data):
         return
     try:
         query = messages.decode(data)
-    except messages.Malformed:
+    except messages.MalformedMessage:
         reply = messages.encode_rejection(data)
     else:
         answer, _ = ZONE.answer(query.question.name, query.question.type, 40)
-        reply = messages.encode_reply(query, answer or messages.FAILURE, 512)
+        reply = messages.encode_reply(query, answer or messages.SERVFAIL, 512)
         dns.message.from_wire(messages.encode_query(query.question, 1, edns=True))
     assert len(reply) <= 512
     assert reply[:2] == data[:2]
@@ -40,13 +40,13 @@ def _records(data):
 
 def dns_replies(data):
     """The records of a well-formed reply reach the client as they were."""
-    query, cache, reply = messages.decode(ASKED_BYTES), Cache(), None
-    with suppress(messages.Malformed):
-        reply = reply_to(query.question, ASKED_BYTES, data)
+    query, cache, reply = messages.decode(ASKED_BYTES), AnswerCache(), None
+    with suppress(messages.MalformedMessage):
+        reply = decode_reply_to(query.question, ASKED_BYTES, data)
     if reply is None or reply.truncated:
         return
     answer = cache.put(query.question, data, reply.answer, 0)
-    messages.encode_reply(query, cache.stale(query.question, 5000), 512)
+    messages.encode_reply(query, cache.stale_or_servfail(query.question, 5000), 512)
     passed = messages.encode_reply(query, cache.get(query.question, 0) or answer, messages.TCP_BYTES)
     records = messages.decode(passed).answer.records
     assert [(each.rname, each.rtype, each.rdata) for each in records] == [

@@ -1,1 +1,6 @@
-"""The DNS server of a node: the names of the cluster, and forwarding of all others."""
+"""Cluster DNS: each node's agent serves it to that node's pods, in place of CoreDNS.
+
+Start reading at `server.py`. A query arrives through `udp.py` or `tcp.py`, and a repeated query is answered
+from `replies.py`. Any other query goes to `responder.py`, which looks up the cluster's names in `zone.py` and
+passes all other names to `forwarder.py`. See docs/dns.md.
+"""

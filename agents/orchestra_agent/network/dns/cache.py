@@ -1,6 +1,7 @@
-"""Caches the replies of the machine's resolvers, and keeps expired ones for times when no resolver answers.
+"""The cluster DNS server's cache of replies from upstream resolvers. `forwarder.py` uses it.
 
-The caller passes in the time, in seconds.
+An expired reply stays in the cache as a *stale* answer, which clients get while no resolver answers. Failed
+lookups are cached briefly too. The caller passes in the current time as `now`, in seconds.
 
 Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for failures.
 """
@@ -11,113 +12,119 @@ from typing import Final
 from dnslib import QTYPE, RCODE
 
 from orchestra.base.records import dataclass
-from orchestra_agent.network.dns.messages import FAILURE, Answer, Question, decode
+from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, decode
 
-SIZE_MAX: Final = 768 << 10
+CACHE_BYTES_MAX: Final = 768 << 10
 TTL_MAX_S = 3600
 NEGATIVE_TTL_MAX_S = 30
+# The TTL that a stale answer is sent with, and how long after its expiry an answer may still be sent.
 STALE_TTL_S = 30
 STALE_MAX_S = 86_400
-# How long a question is not forwarded again after a failure: with a stale answer, and without one.
-RECHECK_S = 30
-FAILURE_S = 1
-# About what Python needs for an entry and for each label of its name, beside the bytes.
+# How long a question is not forwarded again after its lookup has failed.
+RETRY_DELAY_WITH_STALE_S = 30
+RETRY_DELAY_WITHOUT_STALE_S = 1
+# Python's approximate memory overhead for a cache entry, and for each label of the entry's name.
 _ENTRY_BYTES = 400
 _LABEL_BYTES = 48
 
 
 @dataclass(slots=True)
 class _Entry:
-    # The reply in wire format, which takes far less memory than decoded records. It is b"" after a failure.
+    # The reply in wire format, which takes far less memory than decoded records. It is b"" in an entry that
+    # only records a failed lookup.
     reply: bytes
-    received: float
-    expires: float
-    # After a failure, the question is not forwarded again before this time.
-    recheck: float = 0
+    received_at: float
+    expires_at: float
+    # After a failed lookup, the question is not forwarded again before this time.
+    retry_at: float = 0
 
 
-class Cache:
-    """The cached replies, by question. Above SIZE_MAX bytes it drops the least recently used ones."""
+class AnswerCache:
+    """The cached replies, by question. Above CACHE_BYTES_MAX it evicts the least recently used replies."""
 
     def __init__(self) -> None:
-        self._entries: OrderedDict[Question, _Entry] = OrderedDict()
-        self._size = 0
+        # Ordered from the least to the most recently used.
+        self._entries: OrderedDict[DnsQuestion, _Entry] = OrderedDict()
+        # The sum of `_entry_bytes` over all entries.
+        self._size_bytes = 0
 
-    def get(self, question: Question, now: float) -> Answer | None:
-        """Returns the cached answer, or None if it is time to ask a resolver."""
+    def get(self, question: DnsQuestion, now: float) -> DnsAnswer | None:
+        """Returns the cached answer with its remaining TTLs, or None if the caller must ask a resolver."""
         entry = self._entries.get(question)
         if entry is None:
             return None
         self._entries.move_to_end(question)
-        if now >= entry.expires:
-            return self.stale(question, now) if now < entry.recheck else None
-        answer = _trimmed(decode(entry.reply).answer)
+        if now >= entry.expires_at:
+            return self.stale_or_servfail(question, now) if now < entry.retry_at else None
+        answer = _normalized(decode(entry.reply).answer)
         for record in (*answer.records, *answer.authority, *answer.additional):
-            record.ttl = max(int(record.ttl - (now - entry.received)), 0)
+            record.ttl = max(int(record.ttl - (now - entry.received_at)), 0)
         return answer
 
-    def has_stale(self, question: Question, now: float) -> bool:
-        """Whether `stale` has something better than a failure."""
+    def has_stale(self, question: DnsQuestion, now: float) -> bool:
+        """Returns whether there is a reply, expired or not, that is recent enough to be a stale answer."""
         entry = self._entries.get(question)
-        return entry is not None and bool(entry.reply) and now < entry.expires + STALE_MAX_S
+        return entry is not None and bool(entry.reply) and now < entry.expires_at + STALE_MAX_S
 
-    def stale(self, question: Question, now: float) -> Answer:
-        """Returns the answer for when no resolver answers: an expired one if there is one, else SERVFAIL."""
+    def stale_or_servfail(self, question: DnsQuestion, now: float) -> DnsAnswer:
+        """Returns the answer for when no resolver answers: the stale answer, or else SERVFAIL."""
         if not self.has_stale(question, now):
-            return FAILURE
-        answer = _trimmed(decode(self._entries[question].reply).answer)
+            return SERVFAIL
+        answer = _normalized(decode(self._entries[question].reply).answer)
         for record in (*answer.records, *answer.authority, *answer.additional):
             record.ttl = STALE_TTL_S
         return answer
 
-    def put(self, question: Question, reply: bytes, answer: Answer, now: float) -> Answer:
+    def put(self, question: DnsQuestion, reply: bytes, answer: DnsAnswer, now: float) -> DnsAnswer:
         """Caches a reply with NOERROR or NXDOMAIN, and returns the answer to give to clients.
 
         `answer` is the decoded content of `reply`.
         """
-        answer = _trimmed(answer)
+        answer = _normalized(answer)
         self._remove(question)
         ttl = min((record.ttl for record in (*answer.records, *answer.authority)), default=0)
-        positive = answer.code == RCODE.NOERROR and answer.records
-        if ttl and (positive or any(record.rtype == QTYPE.SOA for record in answer.authority)):
+        is_positive = answer.code == RCODE.NOERROR and answer.records
+        # A negative answer may be cached only if it has an SOA record, which gives its TTL.
+        if ttl and (is_positive or any(record.rtype == QTYPE.SOA for record in answer.authority)):
             self._add(question, _Entry(reply, now, now + ttl))
         return answer
 
-    def failed(self, question: Question, now: float) -> None:
+    def record_failure(self, question: DnsQuestion, now: float) -> None:
         """Records that no resolver has answered, so that the question is not forwarded again for a while."""
         if self.has_stale(question, now):
-            self._entries[question].recheck = now + RECHECK_S
+            self._entries[question].retry_at = now + RETRY_DELAY_WITH_STALE_S
         else:
             self._remove(question)
-            self._add(question, _Entry(b"", now, now, now + FAILURE_S))
+            self._add(question, _Entry(b"", now, now, now + RETRY_DELAY_WITHOUT_STALE_S))
 
-    def expire(self, now: float) -> None:
-        """Makes every answer stale."""
+    def expire_all(self, now: float) -> None:
+        """Marks every answer as expired, so that each question is forwarded again when it is next asked."""
         for entry in self._entries.values():
-            entry.expires = min(entry.expires, now)
-            entry.recheck = 0
+            entry.expires_at = min(entry.expires_at, now)
+            entry.retry_at = 0
 
-    def _add(self, question: Question, entry: _Entry) -> None:
+    def _add(self, question: DnsQuestion, entry: _Entry) -> None:
         self._entries[question] = entry
-        self._size += _size(question, entry)
-        while self._size > SIZE_MAX:
+        self._size_bytes += _entry_bytes(question, entry)
+        while self._size_bytes > CACHE_BYTES_MAX:
             self._remove(next(iter(self._entries)))
 
-    def _remove(self, question: Question) -> None:
+    def _remove(self, question: DnsQuestion) -> None:
         if (entry := self._entries.pop(question, None)) is not None:
-            self._size -= _size(question, entry)
+            self._size_bytes -= _entry_bytes(question, entry)
 
 
-def _size(question: Question, entry: _Entry) -> int:
+def _entry_bytes(question: DnsQuestion, entry: _Entry) -> int:
     return _ENTRY_BYTES + len(entry.reply) + sum(_LABEL_BYTES + len(label) for label in question.name)
 
 
-def _trimmed(answer: Answer) -> Answer:
-    """Limits the TTLs, and leaves out the zone's name servers, which would only cause truncation."""
+def _normalized(answer: DnsAnswer) -> DnsAnswer:
+    """Caps the TTLs, and removes the authority's NS records, which would only cause truncation."""
     authority = [record for record in answer.authority if record.rtype != QTYPE.NS]
     for record in (*answer.records, *authority, *answer.additional):
         record.ttl = min(record.ttl, TTL_MAX_S)
     for record in authority:
         if record.rtype == QTYPE.SOA:
+            # The last of an SOA's times is MINIMUM, the TTL of negative answers.
             record.ttl = min(record.ttl, record.rdata.times[-1], NEGATIVE_TTL_MAX_S)
     return answer._replace(authority=authority)

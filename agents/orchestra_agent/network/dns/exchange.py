@@ -1,6 +1,9 @@
-"""Sends one question to one resolver, over UDP and then over TCP if the reply is truncated.
+"""The DNS client with which the cluster DNS server forwards one question to one upstream resolver.
 
-Source: RFC 5452 for what makes a reply hard to forge.
+It asks over UDP, and again over TCP if the reply is truncated. `resolvers.py` calls it, and is responsible
+for timeouts and retries.
+
+Source: RFC 5452 for the random ids and ports that make a reply hard to forge.
 """
 
 import asyncio
@@ -11,34 +14,37 @@ from typing import Any, Final, NamedTuple
 from dnslib import CLASS, RCODE
 
 from orchestra_agent.network.dns import messages
-from orchestra_agent.network.dns.messages import Answer, Malformed, Question
+from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, MalformedMessage
 from orchestra_agent.network.dns.tcp import framed, read_framed
 
-# Some resolvers send more than the query allows.
+# The size of the receive buffer. Some resolvers send larger datagrams than the query's EDNS size allows.
 _DATAGRAM_BYTES: Final = 4096
-_STRAYS_MAX: Final = 16
-_ERRORS: Final = (RCODE.FORMERR, RCODE.SERVFAIL, RCODE.NOTIMP, RCODE.REFUSED)
+# The exchange fails after this many datagrams that are not the reply to the query.
+_UNRELATED_DATAGRAMS_MAX: Final = 16
+# A reply with one of these codes is accepted even if it does not repeat the question.
+_ERROR_CODES: Final = (RCODE.FORMERR, RCODE.SERVFAIL, RCODE.NOTIMP, RCODE.REFUSED)
 
 
 class Resolver(NamedTuple):
     """The socket address of a resolver."""
 
     family: int
+    # As `getaddrinfo` returns it: (host, port), followed for IPv6 by the flow info and the scope id.
     address: tuple[Any, ...]
 
 
-class Reply(NamedTuple):
+class ResolverReply(NamedTuple):
     """A resolver's reply, both in wire format and decoded."""
 
     data: bytes
-    answer: Answer
+    answer: DnsAnswer
     truncated: bool = False
 
 
-async def ask(resolver: Resolver, question: Question) -> Reply:
+async def ask(resolver: Resolver, question: DnsQuestion) -> ResolverReply:
     """Asks a resolver, and returns its reply. It has no timeout, so the caller must cancel it.
 
-    Raises: OSError, EOFError, Malformed.
+    Raises: OSError, EOFError, MalformedMessage.
     """
     for edns in (True, False):
         query = messages.encode_query(question, int.from_bytes(os.urandom(2)), edns=edns)
@@ -49,46 +55,50 @@ async def ask(resolver: Resolver, question: Question) -> Reply:
     return await _over_tcp(resolver, question, query) if reply.truncated else reply
 
 
-async def _over_udp(resolver: Resolver, question: Question, query: bytes) -> Reply:
+async def _over_udp(resolver: Resolver, question: DnsQuestion, query: bytes) -> ResolverReply:
     # The kernel gives each socket a random port. A connected socket receives only from the resolver, and
     # reports ICMP errors.
     with socket.socket(resolver.family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as udp:
         udp.connect(resolver.address)
         udp.send(query)
-        for _ in range(_STRAYS_MAX):
+        for _ in range(_UNRELATED_DATAGRAMS_MAX):
             data = await asyncio.get_running_loop().sock_recv(udp, _DATAGRAM_BYTES)
-            if (reply := reply_to(question, query, data)) is not None:
+            if (reply := decode_reply_to(question, query, data)) is not None:
                 return reply
-    raise Malformed("too many datagrams are no reply to the query")
+    raise MalformedMessage("received too many datagrams that are not the reply to the query")
 
 
-async def _over_tcp(resolver: Resolver, question: Question, query: bytes) -> Reply:
+async def _over_tcp(resolver: Resolver, question: DnsQuestion, query: bytes) -> ResolverReply:
     host, port = socket.getnameinfo(resolver.address, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)
     reader, writer = await asyncio.open_connection(host, int(port))
     try:
         writer.write(framed(query))
-        reply = reply_to(question, query, await read_framed(reader))
+        reply = decode_reply_to(question, query, await read_framed(reader))
     finally:
         writer.transport.abort()
     if reply is None or reply.truncated:
-        raise Malformed("the message over TCP is no complete reply to the query")
+        raise MalformedMessage("the message received over TCP is not a complete reply to the query")
     return reply
 
 
-def reply_to(question: Question, query: bytes, data: bytes) -> Reply | None:
-    """Decodes `data` as the reply to a query, or returns None if it is not that. Raises: Malformed."""
+def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> ResolverReply | None:
+    """Decodes `data` as the reply to `query`. Returns None if its id, flags or question do not match.
+
+    Raises: MalformedMessage.
+    """
     if len(data) < messages.HEADER_BYTES or data[:2] != query[:2]:
         return None
     header = messages.decode_header(data)
     if not header.qr or header.opcode:
         return None
-    if not header.q and header.rcode in _ERRORS:
-        return Reply(data, Answer(header.rcode))
+    # `header.q` is the number of questions.
+    if not header.q and header.rcode in _ERROR_CODES:
+        return ResolverReply(data, DnsAnswer(header.rcode))
     message = messages.decode(data)
-    if (message.question.name, message.question.type, message.asked.qclass) != (
+    if (message.question.name, message.question.type, message.raw_question.qclass) != (
         question.name,
         question.type,
         CLASS.IN,
     ):
         return None
-    return Reply(data, message.answer, bool(header.tc))
+    return ResolverReply(data, message.answer, bool(header.tc))

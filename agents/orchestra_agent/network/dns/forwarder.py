@@ -1,6 +1,10 @@
-"""Answers questions about names outside the cluster.
+"""The part of the cluster DNS server that resolves names outside the cluster. `responder.py` calls it.
 
-An answer comes from the cache or from one of the machine's resolvers. If they fail, a stale answer is used.
+An answer comes from the cache or from one of the upstream resolvers in the machine's resolv.conf. If they
+fail or are slow, the client gets a *stale* answer: a cached answer whose TTL has expired (RFC 8767).
+
+The resolvers count as *silent* when a lookup has timed out, a probe query has then timed out too, and no
+resolver has sent any reply since. Clients then wait only briefly.
 """
 
 import asyncio
@@ -9,102 +13,118 @@ from typing import Final
 from dnslib import QTYPE
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.dns.cache import Cache
-from orchestra_agent.network.dns.messages import Answer, Question
+from orchestra_agent.network.dns.cache import AnswerCache
+from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion
 from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.resolvers import Resolvers
-from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.settings import DnsServerSettings
 
 log = get_logger("agent.dns")
 
-# Every resolver answers this question at once, so it tells silent resolvers from a name that is slow to
-# resolve.
-_PROBE: Final = Question((), QTYPE.NS)
+# A working resolver answers a query for the root zone's name servers at once. So this probe distinguishes
+# silent resolvers from a name that is slow to resolve.
+_PROBE: Final = DnsQuestion((), QTYPE.NS)
 
 
-class Forwarder:
+class DnsForwarder:
     """Forwards questions to the resolvers, and caches their replies.
 
-    Equal questions share one lookup. That also ends a loop through a resolver that forwards to this server.
+    Concurrent equal questions share one lookup. That also breaks a forwarding loop, in which an upstream
+    resolver forwards the question back to this server.
     """
 
-    def __init__(self, resolvers: Resolvers, settings: Settings) -> None:
+    def __init__(self, resolvers: Resolvers, settings: DnsServerSettings) -> None:
         self._resolvers = resolvers
         self._settings = settings
-        self._cache = Cache()
-        self._lookups: dict[Question, asyncio.Task[Answer]] = {}
-        # A lookup goes on after its clients have had a stale answer, so lookups have their own limit.
+        self._cache = AnswerCache()
+        # The lookups in progress. Each holds one slot of `_quota`.
+        self._lookups: dict[DnsQuestion, asyncio.Task[DnsAnswer]] = {}
+        # A lookup continues after its clients have received a stale answer, so the responder's limit on
+        # waiting queries does not bound the lookups. They need a quota of their own.
         self._quota = Quota(settings.waiting_max)
-        # The resolvers' count of replies when they were found silent. They count as silent until it changes.
-        self._silent_at = -1
+        # The value of `resolvers.reply_count` when the probe timed out, or -1. The resolvers are silent as
+        # long as the two are equal.
+        self._reply_count_when_silent = -1
 
-    def cached(self, question: Question) -> Answer | None:
+    def cached(self, question: DnsQuestion) -> DnsAnswer | None:
         """Returns the cached answer, or None if the caller must use `resolve`."""
         now = self._settings.now()
         if self._resolvers.reload():
-            # Other resolvers may know other names, as those of a VPN do.
-            self._cache.expire(now)
-            self._silent_at = -1
+            # The new resolvers may give different answers, for example after a VPN has connected.
+            self._cache.expire_all(now)
+            self._reply_count_when_silent = -1
         return self._cache.get(question, now)
 
-    def without_search_domain(self, question: Question) -> list[Question]:
-        """Returns the questions that become this one if a search domain of the machine is appended."""
-        name = question.name
-        domains = self._resolvers.searches
-        return [question._replace(name=name[: -len(each)]) for each in domains if name[-len(each) :] == each]
+    def without_search_domain(self, question: DnsQuestion) -> list[DnsQuestion]:
+        """Returns a shortened question for each search domain of the machine that the name ends in.
 
-    def knows(self, question: Question) -> bool:
-        """Whether the cache has an answer, even if only a stale one."""
+        With the search domain "lan", the question for "example.org.lan" gives that for "example.org".
+        """
+        name = question.name
+        return [
+            question._replace(name=name[: -len(domain)])
+            for domain in self._resolvers.search_domains
+            if name[-len(domain) :] == domain
+        ]
+
+    def has_answer(self, question: DnsQuestion) -> bool:
+        """Returns whether the cache has an answer, fresh or stale."""
         return self._cache.has_stale(question, self._settings.now())
 
-    def stale(self, question: Question) -> Answer:
-        """Returns the answer for a client that cannot wait: a stale one, or a failure."""
-        return self._cache.stale(question, self._settings.now())
+    def stale_or_servfail(self, question: DnsQuestion) -> DnsAnswer:
+        """Returns the answer for a client that cannot wait: the stale answer, or else SERVFAIL."""
+        return self._cache.stale_or_servfail(question, self._settings.now())
 
-    async def resolve(self, question: Question, client: str) -> Answer:
-        """Asks the resolvers. If they fail or take too long, it returns a stale answer or a failure."""
-        lookup = self._start(question, client)
+    async def resolve(self, question: DnsQuestion, client: str) -> DnsAnswer:
+        """Asks the resolvers. If they fail or take too long, returns a stale answer or SERVFAIL.
+
+        `client` is the client's IP address, whose quota a new lookup is charged to.
+        """
+        lookup = self._start_or_join_lookup(question, client)
         if lookup is None:
-            return self.stale(question)
-        patience = None
-        if self._silent_at == self._resolvers.replies:
-            patience = self._settings.silent_wait_s
+            return self.stale_or_servfail(question)
+        timeout_s = None
+        if self._reply_count_when_silent == self._resolvers.reply_count:
+            timeout_s = self._settings.silent_wait_s
         elif self._cache.has_stale(question, self._settings.now()):
-            patience = self._settings.stale_after_s
-        await asyncio.wait([lookup], timeout=patience)
-        return lookup.result() if lookup.done() else self.stale(question)
+            timeout_s = self._settings.stale_after_s
+        await asyncio.wait([lookup], timeout=timeout_s)
+        return lookup.result() if lookup.done() else self.stale_or_servfail(question)
 
     async def close(self) -> None:
-        """Ends all lookups."""
+        """Cancels all lookups, and waits until they have ended."""
         for lookup in self._lookups.values():
             lookup.cancel()
         if self._lookups:
             await asyncio.wait(self._lookups.values())
 
-    def _start(self, question: Question, client: str) -> asyncio.Task[Answer] | None:
+    def _start_or_join_lookup(self, question: DnsQuestion, client: str) -> asyncio.Task[DnsAnswer] | None:
+        """Returns the lookup task for a question, or None if a new task would exceed the quota."""
         if question not in self._lookups and self._quota.take(client):
             self._lookups[question] = asyncio.create_task(self._look_up(question, client))
         return self._lookups.get(question)
 
-    async def _look_up(self, question: Question, client: str) -> Answer:
-        replies = self._resolvers.replies
+    async def _look_up(self, question: DnsQuestion, client: str) -> DnsAnswer:
+        reply_count_before = self._resolvers.reply_count
         try:
             reply = await self._resolvers.ask(question)
         except TimeoutError:
             reply = None
-            if replies == self._resolvers.replies != self._silent_at:
-                self._heard_nothing(question)
+            got_no_reply = self._resolvers.reply_count == reply_count_before
+            if got_no_reply and self._resolvers.reply_count != self._reply_count_when_silent:
+                self._probe_or_mark_silent(question)
         finally:
             del self._lookups[question]
             self._quota.release(client)
         if reply is None:
-            self._cache.failed(question, self._settings.now())
-            return self.stale(question)
+            self._cache.record_failure(question, self._settings.now())
+            return self.stale_or_servfail(question)
         return self._cache.put(question, reply.data, reply.answer, self._settings.now())
 
-    def _heard_nothing(self, question: Question) -> None:
-        if question == _PROBE:
+    def _probe_or_mark_silent(self, timed_out: DnsQuestion) -> None:
+        """Handles a lookup during which no resolver has replied to anything."""
+        if timed_out == _PROBE:
             log.warning("the machine's resolvers do not reply: pods get stale answers or SERVFAIL")
-            self._silent_at = self._resolvers.replies
+            self._reply_count_when_silent = self._resolvers.reply_count
         else:
-            self._start(_PROBE, "")
+            self._start_or_join_lookup(_PROBE, client="")

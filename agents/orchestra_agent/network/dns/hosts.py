@@ -1,4 +1,10 @@
-"""Finds the addresses of Services and their endpoints by name, and the names of an address. Pure."""
+"""Indexes of Services for cluster DNS: from a host name to its addresses, and from an address to its names.
+
+`zone.py` builds its records from them. The source is the catalog, the node's copy of all Services and
+EndpointSlices, in which a Service's key is (namespace, name). An endpoint's *host name* is the first label in
+HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its address with dashes. Addresses are packed into
+4 or 16 bytes. The module does no I/O.
+"""
 
 from collections.abc import Iterable
 from ipaddress import ip_address
@@ -9,57 +15,61 @@ from orchestra.pb import core
 from orchestra_agent.network.services.catalog import Key, ServiceCatalog
 
 
-class Host(NamedTuple):
-    """The endpoints of a Service that share one host name."""
+class ServiceHost(NamedTuple):
+    """The addresses and ports behind one DNS name, such as those of the endpoints that share a host name."""
 
     addresses: tuple[bytes, ...]
     # Each port is (name, protocol, number).
     ports: tuple[tuple[str, str, int], ...]
 
 
-def packed(addresses: Iterable[str]) -> list[bytes]:
+def pack_addresses(addresses: Iterable[str]) -> list[bytes]:
     """Returns the IP addresses among these strings as bytes.
 
     Other strings are skipped: a cluster IP may be "None", and an endpoint may be a host name.
     """
-    found = []
+    packed = []
     for address in addresses:
         try:
-            found.append(ip_address(address).packed)
+            packed.append(ip_address(address).packed)
         except ValueError:
             continue
-    return found
+    return packed
 
 
 def cluster_ips(service: core.Service) -> list[bytes]:
-    """The cluster IPs of a Service."""
-    return packed(service.spec.clusterIPs or [service.spec.clusterIP])
+    """Returns the cluster IPs of a Service, packed."""
+    return pack_addresses(service.spec.clusterIPs or [service.spec.clusterIP])
 
 
 def is_headless(service: core.Service) -> bool:
-    """Whether the name of a Service stands for its endpoints."""
+    """Returns whether a Service has no cluster IP, so that its name resolves to its endpoints."""
     return service.spec.clusterIP == "None"
 
 
-class Hosts:
+class HostIndex:
     """Indexes the catalog by host name and by address. Each index is built when a query first needs it."""
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
-        self._hosts: dict[Key, dict[bytes, Host]] = {}
-        self._reversed = False
-        # Maps an address to its Services and host names. The host name is b"" for a cluster IP.
+        # The results of `hosts_of`, by Service and then by host name.
+        self._hosts: dict[Key, dict[bytes, ServiceHost]] = {}
+        # Whether the next two dictionaries have been built. From then on they cover every Service.
+        self._has_reverse_index = False
+        # Maps an address to its (Service, host name) pairs. The host name is b"" for a cluster IP.
         self._owners: dict[bytes, list[tuple[Key, bytes]]] = {}
-        self._owned: dict[Key, tuple[bytes, ...]] = {}
+        # The inverse of `_owners`, used to remove a Service's entries when it changes.
+        self._addresses_by_service: dict[Key, tuple[bytes, ...]] = {}
 
-    def of(self, key: Key) -> dict[bytes, Host]:
-        """The ready endpoints of a Service, by host name."""
+    def hosts_of(self, key: Key) -> dict[bytes, ServiceHost]:
+        """Returns the ready endpoints of a Service, by host name."""
         if key not in self._hosts:
-            found = self._read(key, with_unready=False)
-            if not found and self._catalog.offline:
-                # Readiness from the disk may be outdated. Routes follow the same rule.
-                found = self._read(key, with_unready=True)
-            self._hosts[key] = found
+            hosts = self._read_slices(key, with_unready=False)
+            if not hosts and self._catalog.offline:
+                # The catalog was loaded from disk and no master has confirmed it, so unready endpoints may be
+                # ready by now. Service traffic is forwarded by the same rule.
+                hosts = self._read_slices(key, with_unready=True)
+            self._hosts[key] = hosts
         return self._hosts[key]
 
     def owners(self, address: bytes) -> list[tuple[Key, bytes]]:
@@ -67,51 +77,53 @@ class Hosts:
 
         That is the Service whose cluster IP it is, or the headless Services with an endpoint there.
         """
-        if not self._reversed:
-            self._reversed = True
+        if not self._has_reverse_index:
+            self._has_reverse_index = True
             for key in self._catalog.service_keys():
                 self._index(key)
         return self._owners.get(address, [])
 
-    def changed(self, key: Key) -> tuple[bytes, ...]:
+    def service_changed(self, key: Key) -> tuple[bytes, ...]:
         """Updates the indexes for a changed Service. Returns the addresses whose `owners` may differ now."""
         self._hosts.pop(key, None)
-        if not self._reversed:
+        if not self._has_reverse_index:
             return ()
-        before = self._owned.pop(key, ())
+        before = self._addresses_by_service.pop(key, ())
         for address in before:
             if others := [owner for owner in self._owners.pop(address, ()) if owner[0] != key]:
                 self._owners[address] = others
         self._index(key)
-        return before + self._owned.get(key, ())
+        return before + self._addresses_by_service.get(key, ())
 
     def _index(self, key: Key) -> None:
+        """Adds a Service to the reverse index."""
         service = self._catalog.service(key)
         if service is None:
             return
         if is_headless(service):
-            named = [(each, name) for name, host in self.of(key).items() for each in host.addresses]
+            entries = [
+                (address, name) for name, host in self.hosts_of(key).items() for address in host.addresses
+            ]
         else:
-            named = [(each, b"") for each in cluster_ips(service)]
-        for address, name in named:
+            entries = [(address, b"") for address in cluster_ips(service)]
+        for address, name in entries:
             self._owners.setdefault(address, []).append((key, name))
-        self._owned[key] = tuple(address for address, _ in named)
+        self._addresses_by_service[key] = tuple(address for address, _ in entries)
 
-    def _read(self, key: Key, *, with_unready: bool) -> dict[bytes, Host]:
-        hosts: dict[bytes, Host] = {}
+    def _read_slices(self, key: Key, *, with_unready: bool) -> dict[bytes, ServiceHost]:
+        hosts: dict[bytes, ServiceHost] = {}
         for slice_ in self._catalog.slices(key):
             ports = tuple((port.name, port.protocol, port.port) for port in slice_.ports)
             for endpoint in slice_.endpoints:
-                addresses = tuple(packed(endpoint.addresses[:1]))
+                addresses = tuple(pack_addresses(endpoint.addresses[:1]))
                 if not addresses or not (is_ready(endpoint) or with_unready):
                     continue
-                name = (
-                    (endpoint.hostname or endpoint.addresses[0].replace(".", "-").replace(":", "-"))
-                    .encode()
-                    .lower()
-                )
-                if (known := hosts.get(name)) is None:
-                    hosts[name] = Host(addresses, ports)
+                hostname = endpoint.hostname or endpoint.addresses[0].replace(".", "-").replace(":", "-")
+                name = hostname.encode().lower()
+                if (earlier := hosts.get(name)) is None:
+                    hosts[name] = ServiceHost(addresses, ports)
                 else:
-                    hosts[name] = Host(tuple({*known.addresses, *addresses}), tuple({*known.ports, *ports}))
+                    hosts[name] = ServiceHost(
+                        tuple({*earlier.addresses, *addresses}), tuple({*earlier.ports, *ports})
+                    )
         return hosts

@@ -1,25 +1,31 @@
-"""Limits how much of a scarce resource one client can take, so that no pod starves the others. Pure."""
+"""Limits how much of the cluster DNS server's capacity one client can use, so that no pod starves the others.
+
+The server has one quota each for TCP connections, waiting queries, and lookups at upstream resolvers. A
+client is identified by its IP address.
+"""
 
 
 class Quota:
-    """A fixed number of places, of which one client can hold at most half."""
+    """A fixed number of slots, of which one client can hold at most half."""
 
-    def __init__(self, places: int) -> None:
-        self._free = places
-        self._share = places // 2
+    def __init__(self, slots: int) -> None:
+        self._free = slots
+        self._max_per_client = slots // 2
+        # The number of slots that each client holds. A client that holds none has no entry.
         self._taken: dict[str, int] = {}
 
     def take(self, client: str) -> bool:
-        """Takes a place for the client. Returns False if none is free, or if the client has its share."""
+        """Takes a slot for the client. Returns False if none is free, or if the client is at its limit."""
         taken = self._taken.get(client, 0)
-        if not self._free or taken >= self._share:
+        if not self._free or taken >= self._max_per_client:
             return False
         self._free -= 1
         self._taken[client] = taken + 1
         return True
 
     def release(self, client: str) -> None:
-        """Frees a place that the client has taken."""
+        """Frees a slot that the client has taken."""
         self._free += 1
-        if left := self._taken.pop(client) - 1:
-            self._taken[client] = left
+        remaining = self._taken.pop(client) - 1
+        if remaining:
+            self._taken[client] = remaining

@@ -1,55 +1,64 @@
-"""Caches encoded replies by the bytes of their queries, so that a repeated query needs no parsing. Pure."""
+"""The cluster DNS server's cache of encoded replies, with which a repeated query is answered without parsing.
+
+The key is the bytes of the query. `responder.py` fills and invalidates the cache, and `udp.py` and
+`server.py` read it. Each reply is stored with its *dependencies*, and is removed when one of them is
+invalidated.
+"""
 
 from collections.abc import Hashable, Iterable
 
-# A query without its id. One that came by TCP is in a tuple, since it may get a longer reply.
+# A query without its first two bytes, which are its id. A query that came over TCP is wrapped in a tuple to
+# give it a separate entry, since it may get a longer reply than over UDP.
 QueryKey = bytes | tuple[bytes]
-# Something that replies depend on, such as a Service.
-Topic = Hashable
+# Any value that identifies data from which replies are built, such as a Service's key or an IP address.
+Dependency = Hashable
 
-# About what Python needs for an entry, beside its bytes.
+# Python's approximate memory overhead for an entry of `by_query`, and for a query in `_by_dependency`.
 _REPLY_BYTES = 80
-_LISTING_BYTES = 110
+_INDEX_ENTRY_BYTES = 110
 
 
-class Replies:
-    """The cache of encoded replies. Each reply is kept until a topic that it depends on changes."""
+class ReplyCache:
+    """Encoded replies by query. It evicts nothing by itself: the caller watches `size_bytes`."""
 
     def __init__(self) -> None:
         # The replies, without their ids. The servers read this dictionary directly, so it is never replaced.
         self.by_query: dict[QueryKey, bytes] = {}
-        # The queries that depend on each topic. The key is the topic's hash, and a single query is stored
-        # without a list, which saves two fifths of the memory. A collision of hashes only drops a reply too
-        # early.
-        self._by_topic: dict[int, QueryKey | list[QueryKey]] = {}
-        self.size = 0
+        # The queries that have each dependency. The key is the dependency's hash, and a single query is
+        # stored without a list, which saves two fifths of the memory. A hash collision only removes a reply
+        # too early. A query may still be listed here after another of its dependencies has removed its reply.
+        self._by_dependency: dict[int, QueryKey | list[QueryKey]] = {}
+        # The estimated memory of both dictionaries.
+        self.size_bytes = 0
 
-    def keep(self, query: QueryKey, reply: bytes, topics: Iterable[Topic]) -> None:
-        """Keeps a reply until one of its topics is dropped."""
+    def put(self, query: QueryKey, reply: bytes, dependencies: Iterable[Dependency]) -> None:
+        """Stores a reply until one of its dependencies is invalidated."""
         self.by_query[query] = reply
-        self.size += _REPLY_BYTES + len(reply)
-        for topic in map(hash, topics):
-            listed = self._by_topic.get(topic)
-            if isinstance(listed, list):
-                listed.append(query)
+        self.size_bytes += _REPLY_BYTES + len(reply)
+        for dependency_hash in map(hash, dependencies):
+            queries = self._by_dependency.get(dependency_hash)
+            if isinstance(queries, list):
+                queries.append(query)
             else:
-                self._by_topic[topic] = query if listed is None else [listed, query]
-            self.size += _listing_bytes(query)
+                self._by_dependency[dependency_hash] = query if queries is None else [queries, query]
+            self.size_bytes += _index_entry_bytes(query)
 
-    def drop(self, topic: Topic) -> None:
-        """Forgets the replies that depend on a topic."""
-        listed = self._by_topic.pop(hash(topic), [])
-        for query in listed if isinstance(listed, list) else [listed]:
-            self.size -= _listing_bytes(query)
+    def invalidate(self, dependency: Dependency) -> None:
+        """Removes the replies that have this dependency."""
+        queries = self._by_dependency.pop(hash(dependency), [])
+        if not isinstance(queries, list):
+            queries = [queries]
+        for query in queries:
+            self.size_bytes -= _index_entry_bytes(query)
             if (reply := self.by_query.pop(query, None)) is not None:
-                self.size -= _REPLY_BYTES + len(reply)
+                self.size_bytes -= _REPLY_BYTES + len(reply)
 
     def clear(self) -> None:
-        """Forgets all replies."""
+        """Removes all replies."""
         self.by_query.clear()
-        self._by_topic.clear()
-        self.size = 0
+        self._by_dependency.clear()
+        self.size_bytes = 0
 
 
-def _listing_bytes(query: QueryKey) -> int:
-    return _LISTING_BYTES + len(query if isinstance(query, bytes) else query[0])
+def _index_entry_bytes(query: QueryKey) -> int:
+    return _INDEX_ENTRY_BYTES + len(query if isinstance(query, bytes) else query[0])

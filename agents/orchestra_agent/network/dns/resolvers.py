@@ -1,4 +1,8 @@
-"""Reads the resolvers from the machine's resolv.conf, and decides which of them to ask when."""
+"""The upstream resolvers of the cluster DNS server: which they are, and in which order they are asked.
+
+They are the name servers in the machine's resolv.conf. `forwarder.py` sends them the questions about names
+outside the cluster.
+"""
 
 import asyncio
 import socket
@@ -9,60 +13,65 @@ from dnslib import RCODE
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import NAMESERVERS_MAX
-from orchestra_agent.network.dns.exchange import Reply, Resolver, ask
-from orchestra_agent.network.dns.messages import Malformed, Name, Question, name_of
-from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.exchange import Resolver, ResolverReply, ask
+from orchestra_agent.network.dns.messages import DnsQuestion, MalformedMessage, Name, parse_name
+from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.pod_model.spec.etc_files import parse_resolv_conf
 
 log = get_logger("agent.dns")
 
-# A resolver that another one has overtaken is asked last for this long.
+# A resolver is demoted if another resolver that was asked later answers first. It is then asked last for this
+# long.
 _DEMOTED_S: Final = 30
 
 
 class Resolvers:
     """The machine's resolvers, which are asked in turn until one gives a usable reply.
 
-    `own` is the address of this server. It is left out, so that the server never asks itself.
+    `own_address` is the address of this DNS server. It is skipped, so that the server never asks itself.
     """
 
-    def __init__(self, resolv_conf: Path, own: str, settings: Settings) -> None:
+    def __init__(self, resolv_conf: Path, own_address: str, settings: DnsServerSettings) -> None:
         self._path = resolv_conf
-        self._own = own
+        self._own_address = own_address
         self._settings = settings
+        # The content of resolv.conf at the last `reload`.
         self._text: str | None = None
-        # The resolvers in the file's order, each with the time until which it is demoted.
+        # The resolvers in the file's order, each with the time until which it is demoted (0 if it never was).
         self._resolvers: dict[Resolver, float] = {}
-        # The machine's search domains, which pods' resolvers append to names.
-        self.searches: list[Name] = []
+        # The machine's search domains. Pods inherit them, and append them to the names that they look up.
+        self.search_domains: list[Name] = []
         # How many replies the resolvers have sent, including error replies.
-        self.replies = 0
+        self.reply_count = 0
 
     def reload(self) -> bool:
-        """Reads resolv.conf again, and returns whether it names other resolvers than before.
+        """Reads resolv.conf again, and returns whether its list of resolvers has changed.
 
-        Reading takes microseconds, and it follows links and bind mounts, whose changes inotify would miss.
+        The file is read every time rather than watched. Reading takes microseconds, and follows symbolic
+        links and bind mounts, whose changes inotify would miss.
         """
         try:
             text = self._path.read_bytes().decode("ascii", "replace")
         except OSError as error:
-            # A program may be replacing the file: the known resolvers stay.
+            # A program may be replacing the file, so keep the current resolvers.
             log.debug("cannot read the machine's resolvers", error=error)
             text = self._text or ""
         if text == self._text:
             return False
         self._text = text
         before = list(self._resolvers)
-        settings = parse_resolv_conf(text)
-        self.searches = [name_of(each) for each in settings.searches]
+        parsed = parse_resolv_conf(text)
+        self.search_domains = [parse_name(domain) for domain in parsed.searches]
         # Source of the default: resolv.conf(5).
-        found = map(self._resolver, settings.servers or ["127.0.0.1"])
-        self._resolvers = dict.fromkeys([each for each in found if each][:NAMESERVERS_MAX], 0)
+        resolvers = [self._parse_nameserver(host) for host in parsed.servers or ["127.0.0.1"]]
+        usable = [resolver for resolver in resolvers if resolver is not None]
+        self._resolvers = dict.fromkeys(usable[:NAMESERVERS_MAX], 0)
         if not self._resolvers:
             log.warning("pods cannot resolve names outside the cluster: add a nameserver", file=self._path)
         return list(self._resolvers) != before
 
-    def _resolver(self, host: str) -> Resolver | None:
+    def _parse_nameserver(self, host: str) -> Resolver | None:
+        """Returns the socket address of a name server, or None if it is invalid or is this server."""
         try:
             # The host is passed as bytes, because a string would load the IDNA codec.
             found = socket.getaddrinfo(
@@ -72,47 +81,51 @@ class Resolvers:
             log.warning("ignoring a nameserver that is no IP address", file=self._path, nameserver=host)
             return None
         family, *_, address = found[0]
-        # Whatever port this server has, nftables leads port 53 of its address there.
-        return None if address[0] == self._own else Resolver(family, address)
+        # The port need not be compared: nftables redirects port 53 of this server's address to its actual
+        # port.
+        return None if address[0] == self._own_address else Resolver(family, address)
 
-    async def ask(self, question: Question) -> Reply | None:
+    async def ask(self, question: DnsQuestion) -> ResolverReply | None:
         """Returns the first reply with NOERROR or NXDOMAIN, or None if all resolvers fail.
 
-        The next resolver is asked when one fails or is slow. A slow one may still win. Raises: TimeoutError.
+        The next resolver is asked as soon as one fails or is slow. A slow resolver's reply still counts if it
+        arrives first. Raises: TimeoutError.
         """
         now = self._settings.now()
-        turns = sorted(self._resolvers, key=lambda each: self._resolvers[each] > now)
-        asking: dict[asyncio.Task[Reply | None], Resolver] = {}
+        # The resolvers that have not failed, in the order in which to ask them. Demoted resolvers come last.
+        rotation = sorted(self._resolvers, key=lambda each: self._resolvers[each] > now)
+        in_flight: dict[asyncio.Task[ResolverReply | None], Resolver] = {}
         try:
             async with asyncio.timeout(self._settings.lookup_s):
-                while turns:
-                    asking[asyncio.create_task(self._ask_one(turns[0], question))] = turns[0]
-                    # This resolver gets another turn later, because a datagram may be lost.
-                    turns.append(turns.pop(0))
+                while rotation:
+                    in_flight[asyncio.create_task(self._ask_one(rotation[0], question))] = rotation[0]
+                    # This resolver is asked again later, because a datagram may be lost.
+                    rotation.append(rotation.pop(0))
                     done, _ = await asyncio.wait(
-                        asking, timeout=self._settings.retry_s, return_when=asyncio.FIRST_COMPLETED
+                        in_flight, timeout=self._settings.retry_s, return_when=asyncio.FIRST_COMPLETED
                     )
                     for task in done:
                         if (reply := task.result()) is not None:
-                            self._demote_before(asking[task], list(asking.values()))
+                            self._demote_before(in_flight[task], list(in_flight.values()))
                             return reply
-                        failed = asking.pop(task)
-                        turns = [each for each in turns if each != failed]
+                        failed = in_flight.pop(task)
+                        rotation = [each for each in rotation if each != failed]
                 return None
         finally:
-            for task in asking:
+            for task in in_flight:
                 task.cancel()
 
     def _demote_before(self, winner: Resolver, asked: list[Resolver]) -> None:
+        """Demotes the resolvers that were asked before the winner and have not answered yet."""
         for slow in asked[: asked.index(winner)]:
             if slow in self._resolvers:
                 self._resolvers[slow] = self._settings.now() + _DEMOTED_S
 
-    async def _ask_one(self, resolver: Resolver, question: Question) -> Reply | None:
+    async def _ask_one(self, resolver: Resolver, question: DnsQuestion) -> ResolverReply | None:
         try:
             reply = await ask(resolver, question)
-        except (OSError, EOFError, Malformed) as error:
+        except (OSError, EOFError, MalformedMessage) as error:
             log.debug("a resolver failed", resolver=resolver.address[0], error=error)
             return None
-        self.replies += 1
+        self.reply_count += 1
         return reply if reply.answer.code in (RCODE.NOERROR, RCODE.NXDOMAIN) else None

@@ -1,4 +1,9 @@
-"""Makes the reply to a query, from the zone and the forwarder, and keeps it for the next equal query."""
+"""Builds the cluster DNS server's reply to a query that is not in the reply cache. `server.py` calls it.
+
+Names of the cluster are looked up in the zone (`zone.py`), and all others go to the forwarder, which asks the
+machine's resolvers. A reply that needs no waiting is stored in the reply cache together with its
+*dependencies*: the Services, namespaces or addresses whose change invalidates it.
+"""
 
 import asyncio
 from pathlib import Path
@@ -8,29 +13,32 @@ from dnslib import CLASS, QTYPE, RCODE, RR
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.dns import messages
-from orchestra_agent.network.dns.forwarder import Forwarder
-from orchestra_agent.network.dns.messages import FAILURE, Answer, Message, Question
+from orchestra_agent.network.dns.forwarder import DnsForwarder
+from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Message
 from orchestra_agent.network.dns.quota import Quota
-from orchestra_agent.network.dns.replies import Replies, Topic
+from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.resolvers import Resolvers
-from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone
 from orchestra_agent.network.services.catalog import Key, ServiceCatalog
 
-# The memory for cached replies. Each Service adds room for about one more reply.
-KEPT_BYTES = 512 << 10
-KEPT_BYTES_PER_SERVICE = 300
+# The size limit of the reply cache. Each Service adds room for about one more reply.
+REPLY_CACHE_BYTES = 512 << 10
+REPLY_CACHE_BYTES_PER_SERVICE = 300
+# The longest chain of CNAMEs (ExternalName Services) that is followed.
 _ALIASES_MAX: Final = 8
+# No record that the zone returns is smaller. This bounds the number of records that are built for a reply.
 _SMALLEST_RECORD_BYTES: Final = 14
-# The topic of replies that are reused only for a moment.
-_BRIEF: Final = object()
-_NO_NAME: Final = Answer(RCODE.NXDOMAIN)
+# A dependency that a timer invalidates after `DnsServerSettings.reuse_s`, for replies that may be reused only
+# briefly.
+_SHORT_LIVED: Final = object()
+_NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
 
 
-class Responder:
+class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
-    `own` is the address of this server.
+    `own_address` is the IP address of this DNS server.
     """
 
     def __init__(
@@ -38,148 +46,171 @@ class Responder:
         catalog: ServiceCatalog,
         network: wire.ClusterNetwork,
         resolv_conf: Path,
-        own: str,
-        replies: Replies,
-        settings: Settings,
+        own_address: str,
+        replies: ReplyCache,
+        settings: DnsServerSettings,
     ) -> None:
         self._catalog = catalog
-        self._address = own
-        self._zone = Zone(catalog, network, self._address)
-        self._forwarder = Forwarder(Resolvers(resolv_conf, own, settings), settings)
+        self._own_address = own_address
+        self._zone = Zone(catalog, network, own_address)
+        self._forwarder = DnsForwarder(Resolvers(resolv_conf, own_address, settings), settings)
         self._replies = replies
-        self._room = KEPT_BYTES
+        self._cache_limit_bytes = REPLY_CACHE_BYTES
         self._reuse_s = settings.reuse_s
-        self._expiry: asyncio.TimerHandle | None = None
+        # The timer that invalidates `_SHORT_LIVED`. It is set whenever the cache has such replies.
+        self._expiry_timer: asyncio.TimerHandle | None = None
         self._quota = Quota(settings.waiting_max)
+        # The queries that wait for a resolver, each with its client's address. Each holds one slot of
+        # `_quota`.
         self._waiting: dict[asyncio.Task[bytes], str] = {}
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
-        """Takes a new domain or new ranges, and forgets all cached replies."""
-        self._zone = Zone(self._catalog, network, self._address)
+        """Applies a new cluster domain or new pod and Service CIDRs, and clears the reply cache."""
+        self._zone = Zone(self._catalog, network, self._own_address)
         self._replies.clear()
 
-    def changed(self, key: Key) -> None:
-        """Forgets the cached replies that depend on a Service, after it or one of its slices has changed."""
-        for topic in self._zone.changed(key):
-            self._replies.drop(topic)
+    def service_changed(self, key: Key) -> None:
+        """Invalidates the cached replies that depend on a Service, after it or its endpoints changed."""
+        for dependency in self._zone.service_changed(key):
+            self._replies.invalidate(dependency)
 
     def respond(self, data: bytes, client: str, tcp: bool) -> bytes | asyncio.Task[bytes]:
         """Returns the reply to a query, or a task for the reply if a resolver must be asked.
 
-        Bytes that are no query get b"", which means that nothing is sent.
+        Returns b"" if `data` is not a query, in which case nothing must be sent.
         """
         if not messages.is_query(data):
             return b""
         try:
             query = messages.decode(data)
-        except messages.Malformed:
+        except messages.MalformedMessage:
             return messages.encode_rejection(data)
         limit = messages.TCP_BYTES if tcp else query.udp_bytes
-        if code := _refusal(query):
-            return messages.encode_reply(query, Answer(code), limit)
-        aliases, answer, topics = self._follow(query.question, limit // _SMALLEST_RECORD_BYTES + 1)
-        if isinstance(answer, Question):
+        if code := _refusal_code(query):
+            return messages.encode_reply(query, DnsAnswer(code), limit)
+        aliases, answer, dependencies = self._look_up_in_zone(
+            query.question, limit // _SMALLEST_RECORD_BYTES + 1
+        )
+        if isinstance(answer, DnsQuestion):
             cached = self._forwarder.cached(answer)
             if any(
                 self._zone.is_cluster_name(each.name)
                 for each in self._forwarder.without_search_domain(answer)
             ):
-                # A full name of the cluster has fewer than five dots, so resolvers try the search list first.
-                cached = _NO_NAME
+                # This is a fully qualified name of the cluster with a search domain of the machine appended.
+                # Pods ask for such names because they try the search list first (ndots:5). Do not forward
+                # them.
+                cached = _NXDOMAIN
             if cached is None:
                 return self._forward(query, aliases, answer, limit, client)
-            answer = self._search_on(answer, cached)
+            answer = self._keep_search_going(answer, cached)
+        # The TTLs of a forwarded answer count down, and several records must be shuffled again.
         if not answer.authoritative or len(answer.records) > 1:
-            topics.add(_BRIEF)
+            dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
-        self._make_room()
-        self._replies.keep((data[2:],) if tcp else data[2:], reply[2:], topics - {None} or {None})
-        if _BRIEF in topics and self._expiry is None:
-            self._expiry = asyncio.get_running_loop().call_later(self._reuse_s, self._expire)
+        self._clear_cache_if_full()
+        # None stands for data that never changes. It is kept only if it is the sole dependency, because the
+        # cache counts the memory of a query with its dependencies.
+        if dependencies != {None}:
+            dependencies.discard(None)
+        # The first two bytes of a message are its id, which differs for each query.
+        self._replies.put((data[2:],) if tcp else data[2:], reply[2:], dependencies)
+        if _SHORT_LIVED in dependencies and self._expiry_timer is None:
+            self._expiry_timer = asyncio.get_running_loop().call_later(
+                self._reuse_s, self._expire_short_lived
+            )
         return reply
 
     async def close(self) -> None:
-        """Cancels the queries that wait for resolvers, and forgets the cached replies."""
+        """Cancels the queries that wait for resolvers, and clears the reply cache."""
         self._replies.clear()
-        if self._expiry is not None:
-            self._expiry.cancel()
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
         for task in self._waiting:
             task.cancel()
         await self._forwarder.close()
 
-    def _follow(self, question: Question, most: int) -> tuple[list[RR], Answer | Question, set[Topic]]:
+    def _look_up_in_zone(
+        self, question: DnsQuestion, max_records: int
+    ) -> tuple[list[RR], DnsAnswer | DnsQuestion, set[Dependency]]:
         """Looks a question up in the zone, and follows the CNAMEs of ExternalName Services.
 
-        Returns those CNAME records, then the final answer or else the question to forward, then the topics
-        that the result depends on.
+        Returns the CNAME records that were followed; the final answer, or the question to forward if the
+        chain leaves the cluster; and the dependencies of that result.
         """
         aliases: list[RR] = []
-        topics = set()
+        dependencies = set()
         while len(aliases) <= _ALIASES_MAX:
-            answer, topic = self._zone.answer(question.name, question.type, most)
-            topics.add(topic)
+            answer, dependency = self._zone.answer(question.name, question.type, max_records)
+            dependencies.add(dependency)
             if answer is None:
-                return aliases, question, topics
+                return aliases, question, dependencies
             is_alias = answer.records and answer.records[0].rtype == QTYPE.CNAME
             if not is_alias or question.type in (QTYPE.CNAME, QTYPE.ANY):
-                return aliases, answer, topics
+                return aliases, answer, dependencies
             aliases += answer.records
             question = question._replace(name=answer.records[0].rdata.label.label)
-        return [], FAILURE, topics
+        return [], SERVFAIL, dependencies
 
     def _forward(
-        self, query: Message, aliases: list[RR], question: Question, limit: int, client: str
+        self, query: Message, aliases: list[RR], question: DnsQuestion, limit: int, client: str
     ) -> bytes | asyncio.Task[bytes]:
         if not self._quota.take(client):
-            return _encode(query, aliases, self._search_on(question, self._forwarder.stale(question)), limit)
+            stale = self._forwarder.stale_or_servfail(question)
+            return _encode(query, aliases, self._keep_search_going(question, stale), limit)
 
         async def reply() -> bytes:
             answer = await self._forwarder.resolve(question, client)
-            return _encode(query, aliases, self._search_on(question, answer), limit)
+            return _encode(query, aliases, self._keep_search_going(question, answer), limit)
 
         task = asyncio.create_task(reply())
         self._waiting[task] = client
         task.add_done_callback(lambda done: self._quota.release(self._waiting.pop(done)))
         return task
 
-    def _search_on(self, question: Question, answer: Answer) -> Answer:
-        """Turns a failure into NXDOMAIN if the name is a step of a search list towards one that is known.
+    def _keep_search_going(self, question: DnsQuestion, answer: DnsAnswer) -> DnsAnswer:
+        """Replaces SERVFAIL by NXDOMAIN if the name is a resolvable name with a search domain appended.
 
-        musl ends its search at the first failure, and would never ask for the name itself.
+        A client tries each domain of its search list before it asks for the name as it was given. musl stops
+        at the first SERVFAIL, and would never reach the name that the zone or the cache can answer.
         """
         if answer.code != RCODE.SERVFAIL:
             return answer
         name = question.name
-        bare = self._forwarder.without_search_domain(question)
-        is_ours = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
-        return _NO_NAME if is_ours or any(map(self._forwarder.knows, bare)) else answer
+        unsuffixed = self._forwarder.without_search_domain(question)
+        starts_with_cluster_name = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
+        if starts_with_cluster_name or any(map(self._forwarder.has_answer, unsuffixed)):
+            return _NXDOMAIN
+        return answer
 
-    def _make_room(self) -> None:
-        # A full cache is simply emptied, which costs each frequent query one miss. Keeping the order of use
-        # would cost time at every hit.
-        if self._replies.size > self._room:
-            self._room = KEPT_BYTES + KEPT_BYTES_PER_SERVICE * len(self._catalog.service_keys())
-            if self._replies.size > self._room:
+    def _clear_cache_if_full(self) -> None:
+        # A full cache is simply emptied, which costs each frequent query one miss. Keeping an LRU order would
+        # cost time at every hit.
+        if self._replies.size_bytes > self._cache_limit_bytes:
+            service_count = len(self._catalog.service_keys())
+            self._cache_limit_bytes = REPLY_CACHE_BYTES + REPLY_CACHE_BYTES_PER_SERVICE * service_count
+            if self._replies.size_bytes > self._cache_limit_bytes:
                 self._replies.clear()
 
-    def _expire(self) -> None:
-        self._expiry = None
-        self._replies.drop(_BRIEF)
+    def _expire_short_lived(self) -> None:
+        self._expiry_timer = None
+        self._replies.invalidate(_SHORT_LIVED)
 
 
-def _refusal(query: Message) -> int:
-    """Returns the error code for a query that this server does not serve, or 0 for one that it does."""
+def _refusal_code(query: Message) -> int:
+    """Returns the error code for a query that this server does not support, or 0 if it is supported."""
     if query.header.opcode:
         return int(RCODE.NOTIMP)
     if query.edns is not None and query.edns.edns_ver:
         return messages.BADVERS
-    if query.asked.qclass != CLASS.IN or query.question.type in (QTYPE.AXFR, QTYPE.IXFR):
+    if query.raw_question.qclass != CLASS.IN or query.question.type in (QTYPE.AXFR, QTYPE.IXFR):
         return int(RCODE.REFUSED)
     return 0
 
 
-def _encode(query: Message, aliases: list[RR], answer: Answer, limit: int) -> bytes:
+def _encode(query: Message, aliases: list[RR], answer: DnsAnswer, limit: int) -> bytes:
     if aliases:
-        # The code is that of the last name, and the authority that of the first (RFC 6604).
+        # In a CNAME chain, the response code refers to the last name, and the AA flag to the first (RFC
+        # 6604).
         answer = answer._replace(records=[*aliases, *answer.records], authoritative=True)
     return messages.encode_reply(query, answer, limit)

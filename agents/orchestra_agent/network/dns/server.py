@@ -1,4 +1,8 @@
-"""The DNS server of a node, which joins the UDP server, the TCP server and the responder."""
+"""The cluster DNS server of a node. `network/servers.py` runs it on the gateway address of the node's pods.
+
+It connects the UDP and TCP servers to a cache of encoded replies, and to the responder, which builds the
+replies that are not cached. Its data is the catalog: the node's copy of all Services and EndpointSlices.
+"""
 
 import asyncio
 import socket
@@ -7,16 +11,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.network.dns.replies import Replies
-from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.replies import ReplyCache
+from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import TcpServer
 from orchestra_agent.network.dns.udp import UdpServer
 from orchestra_agent.network.services.catalog import Key, ServiceCatalog
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.dns.responder import Responder
+    from orchestra_agent.network.dns.responder import DnsResponder
 
-_DEFAULTS: Final = Settings()
+_DEFAULTS: Final = DnsServerSettings()
 
 
 class DnsServer:
@@ -27,20 +31,21 @@ class DnsServer:
         catalog: ServiceCatalog,
         network: wire.ClusterNetwork,
         resolv_conf: Path = Path("/etc/resolv.conf"),
-        settings: Settings = _DEFAULTS,
+        settings: DnsServerSettings = _DEFAULTS,
     ) -> None:
         self._catalog = catalog
         self._network = network
         self._resolv_conf = resolv_conf
         self._settings = settings
-        self._responder: Responder | None = None
-        # A call of `serve` may begin while a cancelled one still closes its connections.
+        # Created at the first query, and closed when `serve` ends.
+        self._responder: DnsResponder | None = None
+        # Makes a new call of `serve` wait while a cancelled call is still closing its connections.
         self._serving = asyncio.Lock()
-        self.replies = Replies()
-        catalog.subscribe(self._changed)
+        self.replies = ReplyCache()
+        catalog.subscribe(self._service_changed)
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
-        """Takes the cluster's domain and ranges."""
+        """Applies a new cluster domain or new pod and Service CIDRs."""
         self._network = network
         if self._responder is not None:
             self._responder.set_network(network)
@@ -50,31 +55,33 @@ class DnsServer:
         loop = asyncio.get_running_loop()
         with udp, tcp:
             async with self._serving:
-                own = udp.getsockname()[0]
-                loop.add_reader(
-                    udp.fileno(), UdpServer(udp, self.replies, partial(self._respond, own, False)).read
-                )
+                own_address = udp.getsockname()[0]
+                udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, False))
+                loop.add_reader(udp.fileno(), udp_server.read)
                 try:
-                    await TcpServer(partial(self._respond, own, True), self._settings).serve(tcp)
+                    await TcpServer(partial(self._respond, own_address, True), self._settings).serve(tcp)
                 finally:
                     loop.remove_reader(udp.fileno())
                     responder, self._responder = self._responder, None
                     if responder is not None:
                         await responder.close()
 
-    def _changed(self, key: Key) -> None:
+    def _service_changed(self, key: Key) -> None:
         if self._responder is not None:
-            self._responder.changed(key)
+            self._responder.service_changed(key)
 
-    def _respond(self, own: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
-        if tcp and (reply := self.replies.by_query.get((query[2:],))):
-            return query[:2] + reply
+    def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
+        # The UDP server has already checked the cache. Entries omit the first two bytes, the message id.
+        if tcp:
+            cached = self.replies.by_query.get((query[2:],))
+            if cached:
+                return query[:2] + cached
         if self._responder is None:
-            # The import is late, so that a node whose pods resolve no names saves the memory of these modules
-            # and of dnslib.
-            from orchestra_agent.network.dns.responder import Responder
+            # Imported lazily, so that a node whose pods resolve no names saves the memory of the responder's
+            # modules and of dnslib.
+            from orchestra_agent.network.dns.responder import DnsResponder
 
-            self._responder = Responder(
-                self._catalog, self._network, self._resolv_conf, own, self.replies, self._settings
+            self._responder = DnsResponder(
+                self._catalog, self._network, self._resolv_conf, own_address, self.replies, self._settings
             )
         return self._responder.respond(query, client, tcp)

@@ -1,10 +1,15 @@
-"""The DNS server's timers and limits."""
+"""The timeouts and limits of the node's cluster DNS server. Only tests change the defaults.
+
+A *resolver* is an upstream name server from the machine's resolv.conf, to which the server forwards names
+outside the cluster. A *client* is the IP address that a query comes from, usually a pod's.
+"""
 
 import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-# Queries are cut at this size. The longest name and the usual options of EDNS take less than half of it.
+# Longer queries are cut off at this size. A query with the longest name and the usual EDNS options takes less
+# than half of it.
 QUERY_BYTES: Final = 1024
 
 
@@ -13,20 +18,20 @@ def _uptime() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class Settings(NamedTuple):
+class DnsServerSettings(NamedTuple):
     """The DNS server's clock, timers and limits. Times are in seconds."""
 
     now: Callable[[], float] = _uptime
     resolver_port: int = 53
     # How long a resolver may take before the next one is asked too.
     retry_s: float = 1.0
-    # How long a lookup may take in all. glibc waits for 5 s.
+    # How long a lookup may take across all resolvers. This is below glibc's timeout of 5 s.
     lookup_s: float = 4.0
-    # How long a client waits for a resolver if a stale answer is at hand (RFC 8767).
+    # How long a client waits for a resolver before it gets an expired answer from the cache (RFC 8767).
     stale_after_s: float = 1.8
-    # How long a client waits while all resolvers are silent.
+    # How long a client waits once all resolvers have been found not to reply at all.
     silent_wait_s: float = 0.2
-    # How long a reply is reused whose TTLs count down, or whose records are shuffled.
+    # How long an encoded reply is reused if its TTLs count down, or if its records are in random order.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512

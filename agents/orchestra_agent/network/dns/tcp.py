@@ -1,4 +1,9 @@
-"""Serves DNS over TCP, which clients use for replies that do not fit a datagram. Source: RFC 7766."""
+"""The TCP transport of the cluster DNS server. Clients use it for replies that do not fit a datagram.
+
+`server.py` runs the `TcpServer`. `exchange.py` uses the same framing towards upstream resolvers.
+
+Source: RFC 7766.
+"""
 
 import asyncio
 import socket
@@ -7,18 +12,18 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.dns.quota import Quota
-from orchestra_agent.network.dns.settings import QUERY_BYTES, Settings
+from orchestra_agent.network.dns.settings import QUERY_BYTES, DnsServerSettings
 
 log = get_logger("agent.dns")
 
-# At most this many queries of one connection wait for a resolver.
+# At most this many queries of one connection may be waiting for an upstream resolver.
 _PIPELINED_MAX: Final = 16
-# The kernel's buffer limits how much the event loop reads ahead.
+# The size of each socket's receive buffer. It is small to limit how much the event loop reads ahead.
 _RECEIVE_BYTES: Final = 4096
 
 
 def framed(message: bytes) -> bytes:
-    """Returns a message with its length before it, as it is sent over TCP."""
+    """Returns a message with the two-byte length prefix that DNS over TCP uses."""
     return len(message).to_bytes(2) + message
 
 
@@ -34,13 +39,14 @@ class TcpServer:
     """
 
     def __init__(
-        self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: Settings
+        self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: DnsServerSettings
     ) -> None:
         self._respond = respond
         self._idle_s = settings.idle_s
         self._quota = Quota(settings.connections_max)
+        # The task of each connection, with the client's address. Each holds one slot of `_quota`.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}
-        self._turn = asyncio.Lock()
+        self._one_query_per_iteration = asyncio.Lock()
         self._closed = False
 
     async def serve(self, listening: socket.socket) -> None:
@@ -63,42 +69,45 @@ class TcpServer:
         if self._closed or peer is None or not self._quota.take(peer[0]):
             writer.transport.abort()
             return
-        # The next query is read only when the kernel has taken the replies.
+        # Without a write buffer, the next query is read only when the kernel has accepted all earlier
+        # replies.
         writer.transport.set_write_buffer_limits(0)
-        task = asyncio.create_task(self._converse(reader, writer, peer[0]))
+        task = asyncio.create_task(self._serve_connection(reader, writer, peer[0]))
         self._connections[task] = (peer[0], writer)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._connection_ended)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _connection_ended(self, task: asyncio.Task[None]) -> None:
         client, writer = self._connections.pop(task)
         self._quota.release(client)
         writer.transport.abort()
 
-    async def _converse(
+    async def _serve_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: str
     ) -> None:
+        # The replies to this connection's queries that still wait for an upstream resolver.
         waiting: set[asyncio.Task[bytes]] = set()
 
         def send(reply: bytes) -> None:
             if reply and not writer.is_closing():
                 writer.write(framed(reply))
 
-        def resolved(task: asyncio.Task[bytes]) -> None:
+        def send_when_resolved(task: asyncio.Task[bytes]) -> None:
             waiting.remove(task)
             if not task.cancelled():
                 send(task.result())
 
         try:
             while query := await self._next_query(reader, writer):
-                # All connections together get one query for each round of the event loop.
-                async with self._turn:
+                # All connections together get one query per event loop iteration, so that a flood of queries
+                # cannot starve the rest of the agent.
+                async with self._one_query_per_iteration:
                     await asyncio.sleep(0)
                     reply = self._respond(query, client)
                 if isinstance(reply, bytes):
                     send(reply)
                     continue
                 waiting.add(reply)
-                reply.add_done_callback(resolved)
+                reply.add_done_callback(send_when_resolved)
                 if len(waiting) >= _PIPELINED_MAX:
                     await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             # A client may close its half of the connection before it has read the replies.
@@ -111,7 +120,7 @@ class TcpServer:
             log.debug("closing a connection", client=client, error=repr(error))
 
     async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
-        """Reads the next query, or returns b"" after the last one. A long query is cut, as a datagram is.
+        """Reads the next query, cut off at QUERY_BYTES as over UDP. Returns b"" at the end of the stream.
 
         Raises: OSError, also at a timeout.
         """

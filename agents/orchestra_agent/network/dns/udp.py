@@ -1,34 +1,42 @@
-"""Serves DNS over UDP. This is the hot path: a cached reply is sent without parsing the query."""
+"""The UDP transport of the cluster DNS server, which `server.py` registers with the event loop.
+
+This is the hot path: a cached reply is sent without parsing the query. Only the message id, which is the
+first two bytes, is copied from the query to the reply.
+"""
 
 import asyncio
 import socket
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra_agent.network.dns.replies import Replies
+from orchestra_agent.network.dns.replies import ReplyCache
 from orchestra_agent.network.dns.settings import QUERY_BYTES
 
 log = get_logger("agent.dns")
 
-# After this long, the rest of the agent gets its turn. Meanwhile the kernel drops the queries that do not fit
-# the socket's buffer.
-_TURN_S: Final = 0.001
+# `read` yields to the event loop after this long, so that a flood of queries cannot starve the rest of the
+# agent. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
+_TIME_SLICE_S: Final = 0.001
 _RECEIVE_BYTES: Final = 1 << 20
+
+# A client's (host, port), followed for IPv6 by the flow info and the scope id.
+_SocketAddress = tuple[str, int] | tuple[str, int, int, int]
 
 
 class UdpServer:
     """Answers the queries that arrive at a UDP socket.
 
-    If no reply is cached, `respond` is called with the query and the client's address.
+    If no reply is cached, `respond` is called with the query and the client's IP address. It returns the
+    reply, a task for the reply, or b"" if nothing must be sent.
     """
 
     def __init__(
         self,
         udp: socket.socket,
-        replies: Replies,
+        replies: ReplyCache,
         respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]],
     ) -> None:
         udp.setblocking(False)
@@ -38,16 +46,16 @@ class UdpServer:
         self._respond = respond
 
     def read(self) -> None:
-        """Answers queries for one turn. Call it when the socket is readable."""
+        """Answers queries for at most one time slice. Call it when the socket is readable."""
         receive = self._udp.recvfrom
         send = self._udp.sendto
-        kept = self._replies.by_query.get
+        cached_reply = self._replies.by_query.get
         now = time.monotonic
-        end = now() + _TURN_S
+        end = now() + _TIME_SLICE_S
         try:
             while True:
                 query, client = receive(QUERY_BYTES)
-                if reply := kept(query[2:]):
+                if reply := cached_reply(query[2:]):
                     send(query[:2] + reply, client)
                 else:
                     self._answer(query, client)
@@ -56,23 +64,23 @@ class UdpServer:
         except BlockingIOError:
             return
         except OSError as error:
-            _lost(error)
+            _log_send_error(error)
 
-    def _answer(self, query: bytes, client: Any) -> None:
+    def _answer(self, query: bytes, client: _SocketAddress) -> None:
         reply = self._respond(query, client[0])
         if not isinstance(reply, bytes):
-            reply.add_done_callback(partial(self._resolved, client))
+            reply.add_done_callback(partial(self._send_when_resolved, client))
         elif reply:
             self._udp.sendto(reply, client)
 
-    def _resolved(self, client: Any, task: asyncio.Task[bytes]) -> None:
+    def _send_when_resolved(self, client: _SocketAddress, task: asyncio.Task[bytes]) -> None:
         if not task.cancelled():
             try:
                 self._udp.sendto(task.result(), client)
             except OSError as error:
-                _lost(error)
+                _log_send_error(error)
 
 
-def _lost(error: OSError) -> None:
-    # The pod may be gone. If it is not, it asks again.
+def _log_send_error(error: OSError) -> None:
+    # The client's pod may be gone. Otherwise the client retries.
     log.debug("cannot send a reply", error=error)

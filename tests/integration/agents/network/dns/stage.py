@@ -15,7 +15,7 @@ import dns.rrset
 import uvloop
 
 from orchestra_agent.network.dns.server import DnsServer
-from orchestra_agent.network.dns.settings import Settings
+from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import framed, read_framed
 from tests.unit.agents.network.dns.samples import NETWORK, OWN, reply_with, shop
 
@@ -99,7 +99,7 @@ class Stage(AsyncExitStack):
             self.callback((await asyncio.start_server(upstream.converse, sock=tcp)).close)
         self.resolv_conf = Path(self.enter_context(tempfile.TemporaryDirectory()), "resolv.conf")
         self.use(FIRST)
-        chosen = Settings(lambda: self.now, own[0].getsockname()[1], **PATIENT | settings)
+        chosen = DnsServerSettings(lambda: self.now, own[0].getsockname()[1], **PATIENT | settings)
         self.server = DnsServer(self.catalog, NETWORK, self.resolv_conf, chosen)
         await self.serve(*own)
         self.push_async_callback(self.stop)

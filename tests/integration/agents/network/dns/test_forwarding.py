@@ -6,8 +6,8 @@ import dns.flags
 import dns.message
 import pytest
 
-from orchestra_agent.network.dns.cache import SIZE_MAX, Cache
-from orchestra_agent.network.dns.messages import Question, decode
+from orchestra_agent.network.dns.cache import CACHE_BYTES_MAX, AnswerCache
+from orchestra_agent.network.dns.messages import DnsQuestion, decode
 from tests.integration.agents.network.dns.stage import FIRST, SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import OWN, WEB, reply_with
 from tests.waiting import until
@@ -241,7 +241,10 @@ async def test_equal_questions_share_a_lookup_and_each_client_has_a_limit(stage)
 
 def test_the_cache_drops_what_was_not_used_for_longest():
     reply = reply_with(dns.message.make_query(NAME, "TXT"), "TXT " + " ".join(["a" * 250] * 40))
-    cache, questions = Cache(), [Question((b"%d" % n,), 16) for n in range(SIZE_MAX // len(reply) + 2)]
+    cache, questions = (
+        AnswerCache(),
+        [DnsQuestion((b"%d" % n,), 16) for n in range(CACHE_BYTES_MAX // len(reply) + 2)],
+    )
     for question in questions:
         cache.put(question, reply, decode(reply).answer, 0)
         assert cache.get(questions[0], 0)

@@ -9,7 +9,7 @@ import sys
 import dns.flags
 import pytest
 
-from orchestra_agent.network.dns.responder import KEPT_BYTES
+from orchestra_agent.network.dns.responder import REPLY_CACHE_BYTES
 from orchestra_agent.network.dns.tcp import framed
 from tests.integration.agents.network.dns.stage import SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import WEB, endpoint, slice_of
@@ -165,8 +165,8 @@ async def test_kept_replies_are_bounded(stage):
         with stage.send(
             QUERY[:11] + b"\1" + query_for(BIG)[12:] + OPT[:3] + payload.to_bytes(2) + OPT[5:]
         ) as udp:
-            assert len(await asyncio.get_running_loop().sock_recv(udp, 2000)) * 600 > KEPT_BYTES
-    assert sum(map(len, stage.server.replies.by_query.values())) < KEPT_BYTES
+            assert len(await asyncio.get_running_loop().sock_recv(udp, 2000)) * 600 > REPLY_CACHE_BYTES
+    assert sum(map(len, stage.server.replies.by_query.values())) < REPLY_CACHE_BYTES
 
 
 @staged()
