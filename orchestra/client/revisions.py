@@ -1,14 +1,25 @@
 """Reads the revisions of a workload, for `rollout` and `why`."""
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import (
+    CONTROLLER_REVISION,
+    DEPLOYMENT,
+    REPLICA_SET,
+    ApiObject,
+    Kind,
+    kind_of,
+)
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RevisionedObject
+    from orchestra.pb import apps
 
 # Annotations that undo must not copy from a replica set to the deployment.
 _OWN_ANNOTATIONS = (
@@ -33,7 +44,7 @@ class Revision(NamedTuple):
 
     number: int
     template: core.PodTemplateSpec
-    holder: UntypedObject
+    holder: "apps.ReplicaSet | apps.ControllerRevision"
 
     @property
     def cause(self) -> str:
@@ -41,18 +52,18 @@ class Revision(NamedTuple):
         return str(self.holder.metadata.annotations.get(CHANGE_CAUSE, ""))
 
 
-async def revisions_of(client: Lister, obj: UntypedObject) -> list[Revision]:
+async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision]:
     """The revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
-    if kind_of(obj) is DEPLOYMENT:
+    if isinstance(obj, DEPLOYMENT.message):
         sets = owned_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
     return [Revision(each.revision, held, each) for each in owned if (held := template_in(each)) is not None]
 
 
-async def running_revision(client: Lister, obj: UntypedObject) -> int:
+async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
     """The number of the revision that is being rolled out, 0 while it has none."""
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")
@@ -62,7 +73,7 @@ async def running_revision(client: Lister, obj: UntypedObject) -> int:
     return max((each.number for each in await revisions_of(client, obj)), default=0)
 
 
-def numbered(obj: UntypedObject, revisions: Sequence[Revision], number: int) -> Revision:
+def numbered(obj: ApiObject, revisions: Sequence[Revision], number: int) -> Revision:
     """The revision with a number. Raises: OrchestraError."""
     for found in revisions:
         if found.number == number:
@@ -73,7 +84,7 @@ def numbered(obj: UntypedObject, revisions: Sequence[Revision], number: int) -> 
     )
 
 
-def annotations_after_undo(obj: UntypedObject, old: Revision) -> dict[str, str]:
+def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
     """A ReplicaSet remembers all annotations of its owner, a ControllerRevision only the change's cause."""
 
     def is_remembered(key: str) -> bool:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.kinds import POD, UntypedObject, kind_of
+from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from orchestra.client.client import Client
 
 
-async def pods_of(client: "Client", obj: UntypedObject) -> list[core.Pod]:
+async def pods_of(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """Returns the object's pods, the ready ones first. It raises OrchestraError without a selector."""
     selector = strategy_of(kind_of(obj)).pod_selector(obj)
     if not selector:

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
@@ -24,7 +24,7 @@ from orchestra.control.controllers.network.kubernetes_service import ApiEndpoint
 from orchestra.control.edge.loader import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import leave_when_unreached
-from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import EventRecorder, Recorder
@@ -33,6 +33,9 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import NO_TERM, LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
+
+if TYPE_CHECKING:
+    pass
 
 log = get_logger("control-plane")
 
@@ -136,7 +139,7 @@ class ControlPlane:
         for controller in self.controllers.controllers:
             await controller.prepare()
 
-    def _count_deletion(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
             self._deletions += 1
             if not self._deletions % _CHECK_EVERY_DELETIONS:

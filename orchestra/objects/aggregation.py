@@ -2,10 +2,12 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.objects.kinds import UntypedObject
+
+if TYPE_CHECKING:
+    from orchestra.pb import apiregistration
 
 AVAILABLE: Final = "Available"
 # The reason and the message of an APIService that names no Service.
@@ -74,34 +76,34 @@ def is_built_in(name: str) -> bool:
     return name in BUILT_IN or name == "v1.apiregistration.k8s.io"
 
 
-def is_aggregated(service: UntypedObject) -> bool:
+def is_aggregated(service: "apiregistration.APIService") -> bool:
     """Whether an APIService leads to another server."""
     return bool(service.spec.HasField("service")) and not is_built_in(service.metadata.name)
 
 
-def availability(service: UntypedObject) -> Any:
+def availability(service: "apiregistration.APIService") -> "apiregistration.APIServiceCondition | None":
     """Returns the condition Available, or None."""
     return next((each for each in service.status.conditions if each.type == AVAILABLE), None)
 
 
-def is_available(service: UntypedObject) -> bool:
+def is_available(service: "apiregistration.APIService") -> bool:
     """Whether the server has passed its last check."""
     return (found := availability(service)) is not None and found.status == "True"
 
 
-def takes_over(service: UntypedObject) -> bool:
+def takes_over(service: "apiregistration.APIService") -> bool:
     """Whether requests go to another server. The masters' own metrics stand in for one that is down."""
     return is_aggregated(service) and (service.metadata.name != METRICS or is_available(service))
 
 
-def why_unavailable(service: UntypedObject) -> str:
+def why_unavailable(service: "apiregistration.APIService") -> str:
     """Returns the sentence that names an APIService which is not available, and the cause."""
     found = availability(service)
     why = "it has not been checked yet" if found is None else f"{found.reason}: {found.message}"
     return f"the APIService {service.metadata.name} is not available ({why})"
 
 
-def priorities(name: str, services: Mapping[str, UntypedObject]) -> tuple[int, int]:
+def priorities(name: str, services: "Mapping[str, apiregistration.APIService]") -> tuple[int, int]:
     """Returns the priority of a group and of a version. `services` are the APIServices by name."""
     found = services.get(name)
     if found is not None and not is_built_in(name):

@@ -6,7 +6,7 @@ Source: https://protobuf.dev/programming-guides/encoding
 from typing import Final
 
 from orchestra.base.varint import varint
-from orchestra.objects.kinds import KINDS, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
 
 _LENGTH_DELIMITED: Final = 2
 # The tag of each kind's field in api.Object. It has one or two bytes.
@@ -24,6 +24,6 @@ def envelope(kind: Kind, encoded: bytes) -> bytes:
     return tag_of(kind) + varint(len(encoded)) + encoded
 
 
-def envelope_of(obj: UntypedObject) -> bytes:
+def envelope_of(obj: ApiObject) -> bytes:
     """Returns the wire format of an api.Object that holds the object."""
     return envelope(kind_of(obj), obj.SerializeToString())

@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import field, replace
-from typing import Any
+from typing import Any, cast
 
 from orchestra.base.errors import Violation
 from orchestra.base.records import dataclass
@@ -59,7 +59,8 @@ class Problem:
 class ManifestObject:
     """An object as it is written, without defaults, and its position."""
 
-    obj: kinds.UntypedObject
+    # A message, or the JSON value of a custom object.
+    obj: Any
     source: str
     line: int
     # Its JSON form.
@@ -245,7 +246,9 @@ class _Loader:
             return
         if is_plain:
             found_custom = ManifestObject(data, self._source, item.node.line, data, item.node, item.path)
-            if not problems and not (obj.name or (obj.generateName and self._is_whole)):
+            # Of a custom object, only the metadata has been decoded.
+            metadata = cast("meta.ObjectMeta", obj)
+            if not problems and not (metadata.name or (metadata.generateName and self._is_whole)):
                 self.problems.append(found_custom.problem(("metadata", "name"), "is missing"))
             elif not problems and is_valid:
                 self.objects.append(found_custom)
@@ -292,7 +295,7 @@ def _has_only_items(data: dict[str, Any]) -> bool:
     return "items" in data and not (isinstance(metadata, dict) and {"name", "generateName"} & set(metadata))
 
 
-def _check_name(obj: kinds.UntypedObject) -> list[Violation]:
+def _check_name(obj: kinds.ApiObject) -> list[Violation]:
     return [] if obj.metadata.name else [Violation("metadata.name", "is missing")]
 
 
@@ -306,7 +309,7 @@ def _is_independent(root: Node, path: TreePath, violation: Violation, undecoded:
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)
 
 
-def _as_created(obj: kinds.UntypedObject) -> kinds.UntypedObject:
+def _as_created(obj: kinds.ApiObject) -> kinds.ApiObject:
     """The object as a create would store it, for validation."""
     trial = copy_of(obj)
     set_defaults(trial)

@@ -2,19 +2,22 @@
 
 from collections.abc import Callable
 from functools import cache
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from orchestra.objects.codec.excerpts import Path, excerpter
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+
+if TYPE_CHECKING:
+    from orchestra.pb import apiextensions, custom
 
 # The schemas of a larger definition take tens of milliseconds to decode.
 _LARGE_BYTES: Final = 64 << 10
 
 
-def outline_of(kind: Kind) -> Callable[[UntypedObject], UntypedObject] | None:
+def outline_of(kind: Kind) -> Callable[[Any], Any] | None:
     """The function that makes the outlines of a kind. None if its objects are kept whole."""
     if kind is CUSTOM_RESOURCE_DEFINITION:
         return _without_schemas
@@ -35,7 +38,7 @@ def cut_for_outline(kind: Kind, encoded: bytes) -> bytes:
 @cache
 def _schema_cutter() -> Callable[[bytes], bytes]:
     paths: list[Path] = []
-    message: UntypedObject = CUSTOM_RESOURCE_DEFINITION.message
+    message: Any = CUSTOM_RESOURCE_DEFINITION.message
     holder = message.DESCRIPTOR
     parents: Path = ()
     for name in ("spec", "versions", "schema"):
@@ -45,7 +48,7 @@ def _schema_cutter() -> Callable[[bytes], bytes]:
     return excerpter(message, frozenset(paths))
 
 
-def _metadata_only(obj: UntypedObject) -> UntypedObject:
+def _metadata_only(obj: "custom.CustomObject") -> "custom.CustomObject":
     outline = kind_of(obj).new()
     outline.apiVersion = obj.apiVersion
     outline.metadata.CopyFrom(obj.metadata)
@@ -53,7 +56,9 @@ def _metadata_only(obj: UntypedObject) -> UntypedObject:
     return compact(outline)
 
 
-def _without_schemas(definition: UntypedObject) -> UntypedObject:
+def _without_schemas(
+    definition: "apiextensions.CustomResourceDefinition",
+) -> "apiextensions.CustomResourceDefinition":
     outline = type(definition)()
     _copy_without(outline, definition, "spec")
     _copy_without(outline.spec, definition.spec, "versions")
@@ -63,13 +68,13 @@ def _without_schemas(definition: UntypedObject) -> UntypedObject:
     return compact(outline)
 
 
-def _copy_without(target: UntypedObject, source: UntypedObject, left_out: str) -> None:
+def _copy_without(target: Message, source: Message, left_out: str) -> None:
     """Copies all fields but one, which would be slow to copy."""
     fields = {field.name: value for field, value in source.ListFields() if field.name != left_out}
     target.CopyFrom(type(source)(**fields))
 
 
-def compact(outline: UntypedObject) -> UntypedObject:
+def compact(outline: ObjectT) -> ObjectT:
     """A new message without managed fields. A message keeps the memory of the fields that were cleared."""
     outline.metadata.ClearField("managedFields")
     return type(outline).FromString(outline.SerializeToString())

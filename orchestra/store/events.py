@@ -18,7 +18,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
-from orchestra.objects.kinds import UntypedObject, api_version_of, kind_of
+from orchestra.objects.kinds import ApiObject, api_version_of, kind_of
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.traffic.drops import DROPPED
 from orchestra.pb import core
@@ -115,7 +115,7 @@ class Recorder(Protocol):
 
     def record(
         self,
-        obj: UntypedObject,
+        obj: ApiObject,
         type: EventType,
         reason: str,
         message: str,
@@ -150,7 +150,7 @@ class EventRecorder:
         self._idle.set()
         self._counts: Counter[str] = Counter()
         # Names the limits that an object's events share with those of other objects, or returns "".
-        self.shared_subject: Callable[[UntypedObject], str] = lambda obj: ""
+        self.shared_subject: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
         """Counts since the start."""
@@ -162,7 +162,7 @@ class EventRecorder:
 
     def record(
         self,
-        obj: UntypedObject,
+        obj: ApiObject,
         type: EventType,
         reason: str,
         message: str,
@@ -188,7 +188,7 @@ class EventRecorder:
 
     def _record(
         self,
-        obj: UntypedObject,
+        obj: ApiObject,
         type_: str,
         reason: str,
         message: str,
@@ -234,7 +234,7 @@ class EventRecorder:
             self._known.popitem(last=False)
         self._enqueue(event)
 
-    def _new_event(self, obj: UntypedObject, identity: _Identity, wall_ns: int) -> core.Event:
+    def _new_event(self, obj: ApiObject, identity: _Identity, wall_ns: int) -> core.Event:
         kind = kind_of(obj)
         metadata = obj.metadata
         namespace = metadata.namespace or NAMESPACE_DEFAULT
@@ -345,7 +345,7 @@ class ComponentRecorder:
 
     def record(
         self,
-        obj: UntypedObject,
+        obj: ApiObject,
         type: EventType,
         reason: str,
         message: str,

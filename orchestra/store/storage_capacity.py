@@ -6,10 +6,10 @@ agents have measured. It stays in memory, because it drifts all the time.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from orchestra.objects import volumes
-from orchestra.objects.kinds import UntypedObject, name_of
+from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.pb import storage
 
@@ -53,9 +53,7 @@ class Space:
     `on_room` is called when a demand that `wait_for` was told of can be met, or the rules have changed.
     """
 
-    def __init__(
-        self, objects: Iterable[UntypedObject] = (), on_room: Callable[[], None] = lambda: None
-    ) -> None:
+    def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
         self._classes: dict[str, _Class] = {}
         # The sizes of the volumes in each folder of each node, by class.
@@ -79,7 +77,7 @@ class Space:
         for obj in objects:
             self.changed(None, obj)
 
-    def changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def changed(self, old: Any | None, new: Any | None) -> None:
         """Takes a change of an object, as an informer's handler."""
         obj = old if new is None else new
         if isinstance(obj, storage.PersistentVolume):
@@ -99,7 +97,9 @@ class Space:
         elif isinstance(obj, storage.CSIStorageCapacity):
             self._offer_changed(obj, exists=new is not None)
 
-    def _volume_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _volume_changed(
+        self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
+    ) -> None:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._served, volume.spec.claimRef.uid, sign)
@@ -115,7 +115,9 @@ class Space:
         for node in volumes.holders(old) if old is not None else ():
             self._look_for_room(node)
 
-    def _claim_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _claim_changed(
+        self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
+    ) -> None:
         if new is not None and (node := new.metadata.annotations.get(volumes.SELECTED_NODE)):
             # A claim that is bound counts on until its volume has been seen.
             if not new.spec.volumeName:

@@ -9,7 +9,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.client.selecting import pods_of
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import follow, until
-from orchestra.objects.kinds import JOB, POD, UntypedObject
+from orchestra.objects.kinds import JOB, POD, ObjectT
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
@@ -32,7 +32,7 @@ def _has_run(pod: core.Pod) -> bool:
     )
 
 
-def _newest_first(objects: Sequence[UntypedObject]) -> list[UntypedObject]:
+def _newest_first(objects: Sequence[ObjectT]) -> list[ObjectT]:
     return sorted(objects, key=lambda obj: -obj.metadata.creationTimestamp.seconds)
 
 
@@ -59,7 +59,7 @@ async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
     return sorted(_newest_first(pods), key=lambda pod: not _has_run(pod))
 
 
-async def newest_job(client: "Client", cron: batch.CronJob) -> UntypedObject:
+async def newest_job(client: "Client", cron: batch.CronJob) -> batch.Job:
     """Returns the last Job of a CronJob, and raises OrchestraError if there is none."""
     for job in _newest_first((await client.list(JOB, cron.metadata.namespace)).items):
         if any(owner.uid == cron.metadata.uid for owner in job.metadata.ownerReferences):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias, cast
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
@@ -14,8 +14,9 @@ from orchestra.objects.kinds import (
     NODE,
     POD,
     SERVICE,
+    ApiObject,
     Kind,
-    UntypedObject,
+    ObjectT,
     kind_of,
 )
 from orchestra.objects.pods.network import POD_NETWORK
@@ -27,13 +28,15 @@ from orchestra.objects.workloads.scale_to_zero import wakes
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
+    from orchestra.objects.kinds.families import ScalableObject, WorkloadObject
+    from orchestra.pb import apps, batch, core, discovery
 
 Show: TypeAlias = Callable[[str], None]
 ROLLOUT_SECONDS = 120.0
 
 
 async def wait_for_object(
-    client: "Client", obj: UntypedObject, show: Show, say: Show | None = None, *, seconds: float = 0
+    client: "Client", obj: ApiObject, show: Show, say: Show | None = None, *, seconds: float = 0
 ) -> None:
     """Waits until replicas are available, a pod is ready, a Job is complete, or a Service answers.
 
@@ -46,7 +49,7 @@ async def wait_for_object(
     name = obj.metadata.name
     label = f"{kind.singular}/{name}"
 
-    def done(objects: Mapping[str, UntypedObject]) -> bool:
+    def done(objects: "Mapping[str, ScalableObject | apps.DaemonSet]") -> bool:
         now = objects.get(f"{namespace}/{name}")
         if now is None:
             return False
@@ -54,12 +57,12 @@ async def wait_for_object(
         show(f"{label}: {have} of {want} available")
         return complete
 
-    def pod_ready(objects: Mapping[str, UntypedObject]) -> bool:
+    def pod_ready(objects: "Mapping[str, core.Pod]") -> bool:
         now = objects.get(f"{namespace}/{name}")
         show(f"{label}: {now.status.phase if now is not None else 'waiting'}")
         return now is not None and (is_ready(now) or now.status.phase in FINISHED)
 
-    def answered(slices: Mapping[str, UntypedObject]) -> bool:
+    def answered(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
@@ -68,7 +71,7 @@ async def wait_for_object(
             for each in slices.values()
         )
 
-    async def until(watched: Kind, enough: Callable[[Mapping[str, UntypedObject]], bool]) -> None:
+    async def until(watched: "Kind[ObjectT]", enough: "Callable[[Mapping[str, ObjectT]], bool]") -> None:
         def extend() -> None:
             if not limit.expired():
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
@@ -80,24 +83,24 @@ async def wait_for_object(
 
     try:
         if keeps_pods(kind):
-            await until(kind, done)
+            await until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), done)
         elif kind is JOB:
-            await until(kind, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))
+            await until(JOB, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))
         elif kind is POD:
-            await until(kind, pod_ready)
-        elif kind is SERVICE and obj.spec.selector:
+            await until(POD, pod_ready)
+        elif kind is SERVICE and cast("core.Service", obj).spec.selector:
             await until(ENDPOINT_SLICE, answered)
     except TimeoutError:
         from orchestra.client.waiting.unready import unready_reasons
 
         lines = [
             f"{label} is not ready after {seconds:g} s",
-            *await unready_reasons(client, obj),
+            *await unready_reasons(client, cast("WorkloadObject | core.Pod", obj)),
         ]
         raise OrchestraError("\n".join(lines)) from None
 
 
-def _is_job_done(job: UntypedObject | None) -> bool:
+def _is_job_done(job: "batch.Job | None") -> bool:
     """Returns whether the Job is suspended or complete. It raises OrchestraError if the Job has failed."""
     from orchestra.client.waiting.unready import outcome_of
 

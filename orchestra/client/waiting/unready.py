@@ -11,7 +11,6 @@ from orchestra.objects.kinds import (
     JOB,
     POD,
     REPLICA_SET,
-    UntypedObject,
     kind_of,
 )
 from orchestra.objects.printers.ages import time_ns
@@ -23,6 +22,7 @@ from orchestra.pb import batch, core
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
+    from orchestra.objects.kinds.families import WorkloadObject
 
 # The maximum number of reasons to print.
 _LINES_MAX: Final = 5
@@ -99,7 +99,7 @@ def reason_lines(reasons: Mapping[str, str]) -> list[str]:
     return [*lines[:_LINES_MAX], *([f"and {left} more reasons: see orchestra get pods"] if left > 0 else [])]
 
 
-async def unready_reasons(client: "Client", obj: UntypedObject) -> list[str]:
+async def unready_reasons(client: "Client", obj: "WorkloadObject | core.Pod") -> list[str]:
     """A line for each reason why the pods of a workload, or a pod, are not ready.
 
     Errors are ignored, since the lines only explain another error.
@@ -124,14 +124,14 @@ async def unready_reasons(client: "Client", obj: UntypedObject) -> list[str]:
     ]
 
 
-async def _pods(client: "Client", obj: UntypedObject) -> Sequence[core.Pod]:
+async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[core.Pod]:
     """The pod itself, or a workload's pods; of a deployment only those of the newest revision."""
-    if kind_of(obj) is POD:
+    if isinstance(obj, core.Pod):
         return [obj]
     pods = await pods_of(client, obj)
     if kind_of(obj) is JOB:
         return [pod for pod in pods if pod.status.phase != "Succeeded"]
-    if kind_of(obj) is not DEPLOYMENT:
+    if not isinstance(obj, DEPLOYMENT.message):
         return pods
     sets = await client.list(
         REPLICA_SET, obj.metadata.namespace, labels=str(selector_from(obj.spec.selector))

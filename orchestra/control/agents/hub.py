@@ -55,10 +55,11 @@ from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
-from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 from orchestra.store.events import Recorder
@@ -382,7 +383,7 @@ class AgentHub:
             log.info("agent disconnected", node=node)
         session.end()
 
-    def _node_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         """Ends the session of a deleted Node, so that its agent registers again."""
         if new is not None or old is None:
             return

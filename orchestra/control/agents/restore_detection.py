@@ -15,11 +15,11 @@ from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.feeds.drains import ready_uids
 from orchestra.control.controllers.framework.contract import key_of
 from orchestra.control.controllers.framework.writes import all_of, unless_gone
-from orchestra.objects.kinds import ENDPOINT_SLICE, POD, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY, is_doubted, is_ready
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
+from orchestra.pb import core, discovery
 from orchestra.store.informer import Informers, latest
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, Txn
@@ -104,7 +104,7 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
     outdated: set[tuple[str, str]] = set()
     changed = asyncio.Event()
 
-    def slice_changed(old: UntypedObject, new: UntypedObject) -> None:
+    def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
         is_outdated = new is not None and not uids.isdisjoint(ready_uids(new))
         (outdated.add if is_outdated else outdated.discard)(key_of(latest(old, new)))
         changed.set()

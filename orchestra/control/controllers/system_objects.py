@@ -7,12 +7,13 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
-from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, UntypedObject, kind_of
+from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, Kind, kind_of
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
+from orchestra.store.informer import Informer
 from orchestra.store.objects.admission.plugins.namespaces import PUBLIC
 
-_OBJECTS: Final[dict[str, UntypedObject]] = {
+_OBJECTS: Final[dict[str, ApiObject]] = {
     **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},
     **priorities.SYSTEM,
 }
@@ -24,7 +25,9 @@ class SystemObjectsReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self._caches = {kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)}
+        self._caches: dict[Kind, Informer] = {
+            kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)
+        }
         self.informers = tuple(self._caches.values())
         for informer in self.informers:
             informer.subscribe(self._changed)
@@ -33,8 +36,8 @@ class SystemObjectsReconciler:
         """Every such object."""
         return list(_OBJECTS)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        if new is None and old.metadata.name in _OBJECTS:
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if old is not None and new is None and old.metadata.name in _OBJECTS:
             self.queue.add(old.metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:

@@ -11,7 +11,7 @@ from orchestra.control.controllers.framework.writes import OwnWrites, unless_gon
 from orchestra.control.edge.proxies import Proxies, ProxyNode
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, discovery, meta
@@ -23,7 +23,7 @@ _MANAGED_BY = "app.kubernetes.io/managed-by"
 _MANAGER = "orchestra-edge"
 
 
-def is_ours(obj: UntypedObject) -> bool:
+def is_ours(obj: ApiObject) -> bool:
     """Whether a Service or an EndpointSlice is one of `FrontServices`."""
     return bool(obj.metadata.labels.get(_MANAGED_BY) == _MANAGER)
 
@@ -59,7 +59,7 @@ class FrontServices:
         keep() is also due at `Edge.serving_changed`. Returns the functions that unsubscribe.
         """
 
-        def handler(old: UntypedObject | None, new: UntypedObject | None) -> None:
+        def handler(old: ApiObject | None, new: ApiObject | None) -> None:
             if (obj := next((each for each in (new, old) if each and is_ours(each)), None)) is not None:
                 changed((obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME, obj.metadata.name)))
 

@@ -9,13 +9,14 @@ from orchestra.control.insight.addresses import addresses_for
 from orchestra.control.insight.cluster_index import Census, Group, PodRow
 from orchestra.control.insight.refs import Name
 from orchestra.objects import kinds, volumes
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.workloads.controller_revisions import hash_of, in_order
 from orchestra.objects.workloads.revisions import newest_of
 from orchestra.objects.workloads.templates import HASH_LABEL
-from orchestra.pb import core
+from orchestra.pb import apps, batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Key
 
@@ -91,21 +92,20 @@ def fill_application(census: Census, name: Name, group: Group, card: pb.Card) ->
     card.gateway_urls.extend(group.addresses.of_gateways)
 
 
-def _pod_labels(census: Census, workload: UntypedObject | None, group: Group) -> Mapping[str, str]:
+def _pod_labels(census: Census, workload: WorkloadOrCronJob | None, group: Group) -> Mapping[str, str]:
     if workload is not None:
-        spec = workload.spec.jobTemplate.spec if kind_of(workload) is kinds.CRON_JOB else workload.spec
+        spec = workload.spec.jobTemplate.spec if isinstance(workload, batch.CronJob) else workload.spec
         return dict(spec.template.metadata.labels)
     pod = census.find(kinds.POD, *next(iter(group.pods))) if group.pods else None
     return {} if pod is None else dict(pod.metadata.labels)
 
 
-def _wanted_revision(census: Census, obj: UntypedObject) -> str:
+def _wanted_revision(census: Census, obj: ApiObject) -> str:
     """Returns the label's value of the pods that have a workload's present template, or "" if none tells."""
-    kind = kind_of(obj)
     uid = obj.metadata.uid
-    if kind is kinds.STATEFUL_SET:
-        return str(obj.status.updateRevision)
-    if kind is kinds.DEPLOYMENT:
+    if isinstance(obj, apps.StatefulSet):
+        return obj.status.updateRevision
+    if isinstance(obj, apps.Deployment):
         newest = newest_of(obj, census.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
         return "" if newest is None else newest.metadata.labels.get(HASH_LABEL, "")
     revisions = in_order(census.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))

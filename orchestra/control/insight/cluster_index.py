@@ -20,12 +20,12 @@ from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls
 from orchestra.control.insight.health import Verdict
 from orchestra.control.insight.refs import Name, application_of_pod, maker_of
 from orchestra.objects import kinds
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers, Key
 
@@ -182,9 +182,9 @@ class Census:
 
     def _tell(
         self,
-        handler: Callable[[UntypedObject, UntypedObject, UntypedObject], None],
-        old: UntypedObject,
-        new: UntypedObject,
+        handler: Callable[[Any, Any, Any], None],
+        old: Any,
+        new: Any,
     ) -> None:
         handler(old if new is None else new, old, new)
         self.changed.set()
@@ -244,9 +244,7 @@ class Census:
             self.nodes.move_pod(Name("", where.node, kinds.NODE.kind), key, row)
         _count(self.pod_counts, key[0], where.verdict.state, -1 if row is None else 1)
 
-    def _workload_changed(
-        self, obj: UntypedObject, old: UntypedObject | None, new: UntypedObject | None
-    ) -> None:
+    def _workload_changed(self, obj: ApiObject, old: ApiObject | None, new: ApiObject | None) -> None:
         makers = [maker_of(each) for each in (old, new) if each is not None]
         for name in (Name.of(obj), *filter(None, makers)):
             group = self.applications.touch(name)
@@ -261,15 +259,15 @@ class Census:
         self.nodes.touch(Name.of(node))
         self.machines_version += 1
 
-    def _claim_changed(self, claim: UntypedObject, old: object, new: object) -> None:
+    def _claim_changed(self, claim: ApiObject, old: object, new: object) -> None:
         self.claims.touch(Name.of(claim))
 
-    def _volume_changed(self, volume: UntypedObject, old: object, new: object) -> None:
+    def _volume_changed(self, volume: storage.PersistentVolume, old: object, new: object) -> None:
         claim = volume.spec.claimRef
         self.claims.touch(Name(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
         self.machines_version += 1
 
-    def _route_changed(self, obj: UntypedObject, old: object, new: object) -> None:
+    def _route_changed(self, obj: ApiObject, old: object, new: object) -> None:
         self.outdate_addresses(obj.metadata.namespace)
 
     def outdate_addresses(self, namespace: str) -> None:
@@ -295,7 +293,7 @@ class Census:
             return health.of_pods(group.counts)
         return Verdict(pb.BAD if row.verdict.state == pb.FAILED else row.verdict.state, row.verdict.status)
 
-    def volume_of(self, claim: UntypedObject) -> UntypedObject | None:
+    def volume_of(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolume | None:
         """Returns the volume that is bound to a claim."""
         return self.find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
 

@@ -8,9 +8,9 @@ from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import GATEWAY, HTTP_ROUTE
 from orchestra.objects.codec.content import content_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.exposing import Route
-from orchestra.store.informer import Informer, Key
+from orchestra.store.informer import Informer, Key, latest
 from orchestra.store.objects import ObjectStore
 
 Json = Mapping[str, Any]
@@ -98,16 +98,16 @@ class GatewayRoutes:
         self.synced.set()
         await asyncio.Event().wait()
 
-    def _gateway_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        its = (old if new is None else new).metadata
+    def _gateway_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        its = latest(old, new).metadata
         before = self._gateways.pop((its.namespace, its.name), None)
         if new is not None:
             self._gateways[its.namespace, its.name] = _listeners(content_of(new))
         if before != self._gateways.get((its.namespace, its.name)):
             self._changed("")
 
-    def _route_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        its = (old if new is None else new).metadata
+    def _route_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        its = latest(old, new).metadata
         self._changed(its.namespace)
         routes = self._routes.setdefault(its.namespace, {})
         routes.pop(its.name, None)

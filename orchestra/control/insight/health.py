@@ -8,7 +8,8 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import kinds, volumes
 from orchestra.objects.findings.volumes import volume_findings
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import kind_of
+from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.pods.readiness import is_doubted, is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -17,7 +18,7 @@ from orchestra.objects.volumes.copies import Copies, read_copies, title
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.objects.workloads.scale_to_zero import waking_replicas
-from orchestra.pb import batch, core, storage
+from orchestra.pb import apps, batch, core, storage
 from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, State
 
 # A pod that is not ready after this long needs somebody, although nothing has failed.
@@ -76,14 +77,14 @@ def unready_since_ns(pod: core.Pod) -> int:
     return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
 
 
-def of_workload(obj: UntypedObject, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
+def of_workload(obj: WorkloadOrCronJob, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
     """Judges a workload. `pods` counts its pods by their states, and `made` has a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
         return Verdict(LEAVING, "Being deleted")
-    if kind is kinds.JOB:
+    if isinstance(obj, batch.Job):
         return _of_job(obj, pods)
-    if kind is kinds.CRON_JOB:
+    if isinstance(obj, batch.CronJob):
         return _of_cron_job(obj, pods, made)
     progress = progress_of(obj)
     ready = pods.get(WELL, 0)
@@ -100,13 +101,13 @@ def of_workload(obj: UntypedObject, pods: Mapping[int, int], made: Sequence[batc
         return Verdict(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
     if progress.complete and ready >= progress.wanted:
         return Verdict(WELL, counted)
-    if kind is kinds.DEPLOYMENT and obj.spec.paused:
+    if isinstance(obj, apps.Deployment) and obj.spec.paused:
         return Verdict(BUSY, f"Paused, {counted}")
     updated = updated_pods(obj)
     return Verdict(BUSY, counted if updated is None else f"{updated} of {progress.wanted} updated")
 
 
-def updated_pods(obj: UntypedObject) -> int | None:
+def updated_pods(obj: ObjectWithStatus) -> int | None:
     """Returns how many pods have the workload's present template, or None if no pod has another."""
     kind = kind_of(obj)
     status = obj.status
@@ -121,7 +122,7 @@ def updated_pods(obj: UntypedObject) -> int | None:
     return int(updated) if updated < pods else None
 
 
-def refusal_of(obj: UntypedObject) -> str:
+def refusal_of(obj: ObjectWithStatus) -> str:
     """Returns the message of a condition by which a workload's controller has given up or is refused."""
     for each in obj.status.conditions:
         if (each.type, each.status) == (

@@ -30,7 +30,7 @@ PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
 _NAMED_MAX: Final = 6
-_SHOWN: Final = (
+_SHOWN: Final[tuple[Kind, ...]] = (
     kinds.NODE,
     kinds.POD,
     kinds.SERVICE,

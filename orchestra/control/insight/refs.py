@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from orchestra.objects import kinds
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL
@@ -18,7 +19,7 @@ WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
 _MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
 
 # Returns a cached object by its kind, namespace and name, or None.
-Find = Callable[[Kind, str, str], UntypedObject | None]
+Find = Callable[[Kind, str, str], ApiObject | None]
 
 
 class Name(NamedTuple):
@@ -30,7 +31,7 @@ class Name(NamedTuple):
     group: str = ""
 
     @classmethod
-    def of(cls, obj: UntypedObject) -> "Name":
+    def of(cls, obj: ApiObject) -> "Name":
         kind = kind_of(obj)
         return cls(obj.metadata.namespace, obj.metadata.name, kind.kind, kind.group)
 
@@ -48,12 +49,12 @@ class Name(NamedTuple):
         return f"{self.kind}.{self.group}/{self.namespace}/{self.name}"
 
     @property
-    def workload(self) -> Kind | None:
+    def workload(self) -> Kind[WorkloadOrCronJob] | None:
         """The kind, if it is a built-in workload."""
         return WORKLOAD_NAMED.get((self.group, self.kind))
 
 
-def controller_of(obj: UntypedObject) -> Name | None:
+def controller_of(obj: ApiObject) -> Name | None:
     """Returns the object's controller. A static pod has none, although its node owns it."""
     for each in obj.metadata.ownerReferences:
         if each.controller and each.kind != kinds.NODE.kind:
@@ -84,7 +85,7 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
     return application_of(owner, find)
 
 
-def maker_of(workload: UntypedObject) -> Name | None:
+def maker_of(workload: ApiObject) -> Name | None:
     """Returns the workload that has made this one, if a built-in one has."""
     maker = _MAKERS.get(kind_of(workload))
     owner = controller_of(workload)

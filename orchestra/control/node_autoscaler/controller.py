@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -23,7 +23,7 @@ from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, REMOVING,
 from orchestra.control.scheduling.volume_constraints import PodClaims
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, UntypedObject, name_of
+from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, ApiObject, name_of
 from orchestra.pb import core, meta
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
@@ -32,10 +32,17 @@ from orchestra.store.objects.verbs.evicting import BY_API
 from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
+
 log = get_logger("demand")
 
 _CAUSE: Final = replace(BY_API, message="the node is not needed")
-_OWNERS: Final = (kinds.REPLICA_SET, kinds.REPLICATION_CONTROLLER, kinds.STATEFUL_SET)
+_OWNERS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
+    kinds.REPLICA_SET,
+    kinds.REPLICATION_CONTROLLER,
+    kinds.STATEFUL_SET,
+)
 _FOLLOWED: Final = (NODE, POD, kinds.DAEMON_SET, kinds.POD_DISRUPTION_BUDGET, kinds.PERSISTENT_VOLUME)
 # Changes gather for this long, so that pods which are created together make one order.
 _GATHER_SECONDS: Final = 1.0
@@ -88,7 +95,7 @@ class NodeKeeper:
         self._informers = context.informers
         self._changed = asyncio.Event()
         self._run: _Run | None = None
-        self._book: UntypedObject | None = None
+        self._book: core.ConfigMap | None = None
         self._unneeded_since_ns: dict[str, int] = {}
         # The last reason that each pod and node was told, by uid, so that it is not written again.
         self._told: dict[str, str] = {}
@@ -185,6 +192,7 @@ class NodeKeeper:
     async def _fail(self, shape: Shape, lost: int, problem: str) -> None:
         record = self._record(shape).failed(lost, problem, self._now())
         await self._write(shape, record)
+        assert self._book is not None
         self._recorder.record(self._book, "Warning", "ProviderFailed", f"Shape {shape.name}: {problem}")
 
     async def _dress_nodes(self) -> None:
@@ -354,6 +362,7 @@ class NodeKeeper:
             if add
             else f"Asked to remove {', '.join(remove)}"
         )
+        assert self._book is not None
         self._recorder.record(self._book, "Normal", "ScaleUp" if add else "ScaleDown", said)
         for pod in pods[:_EVENTS_MAX]:
             self._recorder.record(pod, "Normal", "TriggeredScaleUp", said)
@@ -368,10 +377,10 @@ class NodeKeeper:
 
     def _explain(self, plan: Plan) -> None:
         """Tells pods why they get no node, and nodes why they stay, whenever the reason is a new one."""
-        reasons: list[tuple[UntypedObject, str, str]] = [
+        reasons: list[tuple[ApiObject, str, str]] = [
             (pod, "NotTriggerScaleUp", f"No node is ordered for the pod: {why}") for pod, why in plan.unhelped
         ]
-        kept: list[tuple[UntypedObject, str, str]] = [
+        kept: list[tuple[ApiObject, str, str]] = [
             (self._planned[name], "ScaleDownBlocked", f"The node stays: {why}")
             for name, why in plan.kept.items()
         ]

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
+from typing import TYPE_CHECKING
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
@@ -13,13 +14,16 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject, name_of
+from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replacements import is_daemon, owner_of
 from orchestra.pb import apps, core, networking, policy, storage
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +48,7 @@ class Cluster:
     is_master: Callable[[core.Node], bool] = lambda node: False
     daemon_sets: Sequence[apps.DaemonSet] = ()
     # ReplicaSets, ReplicationControllers and StatefulSets, by uid.
-    owners: Mapping[str, UntypedObject] = field(default_factory=dict)
+    owners: "Mapping[str, ScalableObject]" = field(default_factory=dict)
     budgets: Sequence[policy.PodDisruptionBudget] = ()
     volumes: Sequence[storage.PersistentVolume] = ()
     namespaces: Sequence[core.Namespace] = ()

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.algorithm.unschedulable import WaitingPods
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import as_placed, is_for_this_scheduler, shape_of
 from orchestra.control.scheduling.model.pod_states import failure_counts_ns
-from orchestra.objects.kinds import NAMESPACE, NODE, POD, Kind, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
@@ -49,7 +49,7 @@ class Ledger:
         self.earlier: dict[str, str] = {}
         self._has_node_changed = False
 
-    def changed(self, kind: Kind, obj: UntypedObject) -> None:
+    def changed(self, kind: Kind, obj: ApiObject) -> None:
         """Notes that a pod, a node or a namespace has changed."""
         metadata = obj.metadata
         self.dirty[kind.number, metadata.namespace, metadata.name] = None

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
@@ -29,8 +30,9 @@ from orchestra.objects.kinds import (
     NETWORK_POLICY,
     NODE,
     POD,
+    ApiObject,
     Kind,
-    UntypedObject,
+    ObjectT,
     name_of,
 )
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -44,6 +46,9 @@ from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.worker_pool import run_workers
 from orchestra.store.storage_capacity import Space
 from orchestra.store.volume_caches import VolumeCaches
+
+if TYPE_CHECKING:
+    from orchestra.pb import networking
 
 # At most this many pods are scheduled in one round. Their bindings share commits.
 BATCH = 256
@@ -113,15 +118,15 @@ class Scheduler:
         if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
             self._queue.retry(name_of(new))
 
-    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _policy_changed(
+        self, old: "networking.NetworkPolicy | None", new: "networking.NetworkPolicy | None"
+    ) -> None:
         self.selections.policy_changed(old, new)
         if old is not None:
             self._queue.retry_parked(self._clock.monotonic_ns())
             self._wake.set()
 
-    def _storage_changed(
-        self, key_of: Callable[[UntypedObject], str], old: UntypedObject, new: UntypedObject
-    ) -> None:
+    def _storage_changed(self, key_of: Callable[[ObjectT], str], old: ObjectT, new: ObjectT) -> None:
         self._retry_users(key_of(latest(old, new)))
 
     def _retry_users(self, key: str) -> None:
@@ -131,8 +136,8 @@ class Scheduler:
                 self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
                 self._wake.set()
 
-    def _changed(self, kind: Kind, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        self._ledger.changed(kind, old if new is None else new)
+    def _changed(self, kind: Kind, old: ApiObject | None, new: ApiObject | None) -> None:
+        self._ledger.changed(kind, latest(old, new))
 
     async def follow(self) -> None:
         """Keeps the view current while another master leads. Returns once run() has taken over."""

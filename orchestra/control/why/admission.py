@@ -8,7 +8,7 @@ from orchestra.objects import kinds
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ObjectT, kind_of
 from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.policies import limit_ranges
 from orchestra.pb import core, meta
@@ -24,7 +24,7 @@ def is_denied(error: ApiError) -> bool:
     return isinstance(error, Forbidden) and '" cannot ' in error.message
 
 
-def checked_here(obj: UntypedObject) -> UntypedObject:
+def checked_here(obj: ObjectT) -> ObjectT:
     """Returns a new object with its defaults, without asking a master. Raises: Invalid."""
     made = prepare_create(with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx")
     if violations := validate_create(made):
@@ -76,7 +76,9 @@ async def _needs_manifest(reading: Reading, pod: core.Pod) -> str:
     for obj in reading.manifests:
         kind = kind_of(obj)
         its = obj.metadata
-        applies = kind is kinds.LIMIT_RANGE or (kind is kinds.PRIORITY_CLASS and obj.globalDefault)
+        applies = kind is kinds.LIMIT_RANGE or (
+            isinstance(obj, kinds.PRIORITY_CLASS.message) and obj.globalDefault
+        )
         if (applies or named.get(kind) == its.name) and its.namespace in ("", namespace):
             stored = {each.metadata.name for each in await reading.stored(kind, its.namespace)}
             if its.name not in stored and reading.may_list(kind):

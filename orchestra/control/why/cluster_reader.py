@@ -2,7 +2,7 @@
 
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
@@ -10,7 +10,7 @@ from orchestra.control.scheduling.advice.model import Facts
 from orchestra.control.scheduling.advice.request_sizing import Usages
 from orchestra.control.why.storage import ListedStorage
 from orchestra.objects import kinds
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of, name_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of, name_of
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -34,9 +34,9 @@ class TooLarge(OrchestraError):
 class Reader(Lister, Protocol):
     """The calls of `Client` that a question needs. Each raises ApiError."""
 
-    async def get(self, kind: Kind, namespace: str, name: str, /) -> UntypedObject: ...
+    async def get(self, kind: Kind[ObjectT], namespace: str, name: str, /) -> ObjectT: ...
 
-    async def create(self, obj: UntypedObject, /, *, dry_run: bool) -> UntypedObject: ...
+    async def create(self, obj: ObjectT, /, *, dry_run: bool) -> ObjectT: ...
 
     async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]: ...
 
@@ -67,14 +67,14 @@ class Reading:
     The objects of `manifests` count as if they were applied. With a `limit`, a longer list raises TooLarge.
     """
 
-    def __init__(self, session: Source, manifests: Sequence[UntypedObject] = (), limit: int = 0) -> None:
+    def __init__(self, session: Source, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
         self.session = session
         self.manifests = manifests
         # Sentences that qualify the answer, each once.
         self.notes: dict[str, None] = {}
         self.storage: ListedStorage | None = None
         self._limit = limit
-        self._lists: dict[tuple[Kind, str], list[UntypedObject]] = {}
+        self._lists: dict[tuple[Kind, str], list[Any]] = {}
         self._forbidden: set[Kind] = set()
 
     def note(self, sentence: str) -> None:
@@ -85,10 +85,10 @@ class Reading:
         """Whether every list of the kind has been allowed so far."""
         return kind not in self._forbidden
 
-    async def stored(self, kind: Kind, namespace: str = "") -> list[UntypedObject]:
+    async def stored(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Lists objects once. What the user may not list is empty."""
         if (kind, namespace) not in self._lists:
-            items: list[UntypedObject] = []
+            items: list[ObjectT] = []
             try:
                 page = await self.session.client.list(kind, namespace, limit=self._limit)
             except (Forbidden, BadRequest):
@@ -101,11 +101,12 @@ class Reading:
             self._lists[kind, namespace] = items
         return self._lists[kind, namespace]
 
-    async def written(self, kind: Kind, namespace: str = "") -> list[UntypedObject]:
+    async def written(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Lists objects, and adds those of the manifests that the cluster does not have yet."""
         stored = await self.stored(kind, namespace)
         known = set(map(name_of, stored))
-        new = (each for each in self.manifests if kind_of(each) is kind and name_of(each) not in known)
+        of_kind = (cast("ObjectT", each) for each in self.manifests if kind_of(each) is kind)
+        new = (each for each in of_kind if name_of(each) not in known)
         return [*stored, *(each for each in new if namespace in ("", each.metadata.namespace))]
 
     async def pods(self, namespace: str) -> list[core.Pod]:
@@ -136,14 +137,14 @@ class Reading:
             except ApiError:
                 self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
             for each in self.manifests:
-                if kind_of(each) is kinds.PERSISTENT_VOLUME_CLAIM:
+                if isinstance(each, kinds.PERSISTENT_VOLUME_CLAIM.message):
                     self.storage.add_claim(each)
         return self.storage
 
     async def facts(self, namespaces: Sequence[str]) -> Facts:
         """Returns the facts for questions about pods of some namespaces."""
 
-        async def each_namespace(kind: Kind) -> list[UntypedObject]:
+        async def each_namespace(kind: "Kind[ObjectT]") -> "list[ObjectT]":
             return [each for namespace in namespaces for each in await self.written(kind, namespace)]
 
         pods = await self.stored(kinds.POD)

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.advice.simulation import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.control.why.subjects import Subjects
-from orchestra.objects.kinds import POD, UntypedObject, kind_of
+from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.strategies.strategy import strategy_of
 
@@ -23,7 +23,7 @@ _MEASURED_MAX: Final = 500
 class Result:
     """The answer for one object that the user has named."""
 
-    asked: UntypedObject
+    asked: ApiObject
     answer: Answer
     # What the user may not list, so that the rehearsal has seen less than the scheduler does.
     hidden: Sequence[str]
@@ -57,7 +57,7 @@ async def _at_once(work: Callable[[], Any]) -> Any:
 
 async def ask(
     reading: Reading,
-    objects: Sequence[UntypedObject],
+    objects: Sequence[ApiObject],
     files: Mapping[int, str],
     *,
     may_write: bool,

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.volume_constraints import NO_SPACE, PodClaims
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class ListedStorage(VolumeCaches):
     """The Storage of a Model. It also has the claims that are only drafted."""
 
-    def __init__(self, objects: Sequence[UntypedObject]) -> None:
+    def __init__(self, objects: Sequence[ApiObject]) -> None:
         self.space = Space(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
         super().__init__(cast("Informers", self))
@@ -98,7 +98,8 @@ class ListedStorage(VolumeCaches):
     def moved(self, namespace: str, claim: str, node: str) -> Iterator[None]:
         """Moves the data of a claim to a node."""
         found = self.claims.get(namespace, claim)
-        volume = found and self.volume_of(found)
+        volume = None if found is None else self.volume_of(found)
+        assert volume is not None
         with self._changed(volume, lambda each: volumes.set_node(each, node)):
             yield
 
@@ -120,9 +121,7 @@ class ListedStorage(VolumeCaches):
             yield
 
     @contextmanager
-    def _changed(
-        self, obj: UntypedObject, edit: Callable[[UntypedObject], None] = lambda obj: None
-    ) -> Iterator[None]:
+    def _changed(self, obj: ObjectT, edit: Callable[[ObjectT], None] = lambda obj: None) -> Iterator[None]:
         listed = self.of(kind_of(obj))
         changed = copy_of(obj)
         before = listed.get(*_key(obj))
@@ -136,5 +135,5 @@ class ListedStorage(VolumeCaches):
             self.space.changed(changed, before)
 
 
-def _key(obj: UntypedObject) -> Key:
+def _key(obj: ApiObject) -> Key:
     return obj.metadata.namespace, obj.metadata.name

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.client.revisions import revisions_of
@@ -22,7 +22,7 @@ from orchestra.control.why.admission import admitted
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.pods.placement import pin
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names
@@ -34,6 +34,9 @@ from orchestra.objects.workloads.revisions import owned_sets
 from orchestra.objects.workloads.stateful_sets import ordinals_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, batch, core, meta
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec, WorkloadObject
 
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
@@ -49,7 +52,7 @@ class Subjects:
         self._reading = reading
         self._may_write = may_write
 
-    async def of(self, obj: UntypedObject, file: str = "") -> Subject:
+    async def of(self, obj: Any, file: str = "") -> Subject:
         """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
@@ -66,7 +69,11 @@ class Subjects:
             source = subject.source
             for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
                 for pod in subject.waiting:
-                    storage.add_claim(stateful_set_claims.new_claim(source, template, pod.metadata.name))
+                    storage.add_claim(
+                        stateful_set_claims.new_claim(
+                            cast("apps.StatefulSet", source), template, pod.metadata.name
+                        )
+                    )
         flags = self._reading.session.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
@@ -80,7 +87,7 @@ class Subjects:
         return any((each.kind, each.name) == (kind.kind, its.name) for each in targets)
 
     async def _of_pod(self, pod: core.Pod, *, alone: bool) -> Subject:
-        top = pod
+        top: ApiObject = pod
         uid = pod.metadata.uid
         with suppress(NotFound, Forbidden):
             # A pod has at most two controllers above it: a ReplicaSet, and its Deployment.
@@ -96,7 +103,7 @@ class Subjects:
                 return subject
         return _with_pods(Subject(pod), [pod])
 
-    async def _of_workload(self, obj: UntypedObject) -> Subject:
+    async def _of_workload(self, obj: Any) -> Subject:
         kind = kind_of(obj)
         if kind is kinds.DEPLOYMENT:
             return await self._of_deployment(obj)
@@ -108,14 +115,14 @@ class Subjects:
         wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
         return await self._replicated(Subject(obj), owner, wanted)
 
-    async def _owned(self, owners: Sequence[UntypedObject], namespace: str) -> list[core.Pod]:
+    async def _owned(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
         """Returns the active pods of some controllers, the youngest first, as they would be deleted."""
         uids = {each.metadata.uid for each in owners}
         pods = await self._reading.pods(namespace)
         found = [pod for pod in pods if (owner := owner_of(pod)) and owner.uid in uids and is_active(pod)]
         return sorted(found, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
 
-    async def _replicated(self, subject: Subject, owner: UntypedObject, wanted: int) -> Subject:
+    async def _replicated(self, subject: Subject, owner: "WorkloadObject", wanted: int) -> Subject:
         pods = await self._owned([owner], owner.metadata.namespace)
         if not wanted and not pods:
             self._reading.note(
@@ -129,7 +136,7 @@ class Subjects:
             drafts[-1].metadata.name = f"{subject.source.metadata.name}-new-{number}"
         return await self._completed(_with_pods(subject, pods), drafts)
 
-    def _limited(self, numbers: Iterable[int], source: UntypedObject) -> list[int]:
+    def _limited(self, numbers: Iterable[int], source: "ObjectWithSpec") -> list[int]:
         """Returns the numbers of as many missing pods as are drafted."""
         has_templates = kind_of(source) is kinds.STATEFUL_SET and source.spec.volumeClaimTemplates
         has_claims = has_templates or claim_names(core.Pod(spec=spec_of(source)))
@@ -158,7 +165,9 @@ class Subjects:
             self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
         return await self._replicated(subject, new, obj.spec.replicas)
 
-    async def _by_revision(self, obj: UntypedObject, subject: Subject) -> tuple[Subject, str]:
+    async def _by_revision(
+        self, obj: apps.StatefulSet | apps.DaemonSet, subject: Subject
+    ) -> tuple[Subject, str]:
         """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
         pods = await self._owned([obj], obj.metadata.namespace)
         revision = "new"
@@ -172,7 +181,9 @@ class Subjects:
         for each in history:
             if same_template(each.template, obj.spec.template):
                 revision = (
-                    hash_of(each.holder) if subject.order is Order.BY_NODE else each.holder.metadata.name
+                    hash_of(cast("apps.ControllerRevision", each.holder))
+                    if subject.order is Order.BY_NODE
+                    else each.holder.metadata.name
                 )
         old = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) != revision]
         current = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) == revision]

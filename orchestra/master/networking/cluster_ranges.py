@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import os
 from ipaddress import ip_address, ip_network
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import LOOPBACK_BLOCKS
@@ -20,13 +20,16 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, POOL, ClusterRanges, joined, pool_networks, ranges_of
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import EXEMPT, writing_as
+
+if TYPE_CHECKING:
+    from orchestra.pb import networking
 
 log = get_logger("master")
 
@@ -115,7 +118,7 @@ class MasterNetwork:
             self.ranges = ranges
             self._keys.name_service(_service_hosts(ranges))
 
-    async def _found(self) -> UntypedObject:
+    async def _found(self) -> "networking.ServiceCIDR":
         routes = machine_networks.routes()
         own = machine_addresses()
         if not ip_problem(host := host_of(self._settings.api_address(0)).strip("[]")):
@@ -138,7 +141,7 @@ class MasterNetwork:
             log.info(note)
         return default
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(self, old: "networking.ServiceCIDR | None", new: "networking.ServiceCIDR | None") -> None:
         if new is None or new.metadata.name != KUBERNETES or (ranges := ranges_of(new)) == self.ranges:
             return
         self.take(ranges)

@@ -46,7 +46,7 @@ def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
 
 def decode_manifest(
     data: Any, *, strict: bool = True
-) -> tuple[kinds.UntypedObject | None, tuple[FieldProblem, ...]]:
+) -> tuple[kinds.ApiObject | None, tuple[FieldProblem, ...]]:
     """Decodes a manifest. Returns the object, or None if its kind is missing or unknown, and all mistakes.
 
     The manifest of a view yields an object of the stored kind. strict: unknown fields are mistakes too.
@@ -79,7 +79,7 @@ def decode_manifest(
     return view.to_stored(decoded.message) if view else decoded.message, (*problems, *decoded.problems)
 
 
-def from_manifest(data: Any, *, strict: bool = True) -> tuple[kinds.UntypedObject | None, list[Violation]]:
+def from_manifest(data: Any, *, strict: bool = True) -> tuple[kinds.ApiObject | None, list[Violation]]:
     """decode_manifest(), with the mistakes as Violations."""
     obj, problems = decode_manifest(data, strict=strict)
     return obj, [problem.violation() for problem in problems]

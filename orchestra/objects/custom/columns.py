@@ -5,19 +5,21 @@ Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource/tableconverto
 
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.docs.columns import COLUMN_DOCS
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.syntax import jsonpath
 from orchestra.objects.times import parse_rfc3339
 from orchestra.pb import apiextensions
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 Column = apiextensions.CustomResourceColumnDefinition
 
@@ -56,7 +58,7 @@ class Columns:
             for each in (name, *columns)
         ]
 
-    def cells(self, obj: UntypedObject, now_ns: int) -> list[Any]:
+    def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
         """The cells of an object's row. One without a value of its column's type is None."""
         shown = copy_of(public(obj) if self._shows_managers else obj)
         if not self._shows_managers:
@@ -64,7 +66,7 @@ class Columns:
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(shown)}
         size = obj.ByteSize()
         search = jsonpath.Search(_STEPS_OF_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
-        cells = [obj.metadata.name]
+        cells: list[Any] = [obj.metadata.name]
         room = size + _ROW_CHARS_MAX
         for type_, steps in self._columns:
             found = search.find(steps, document) if steps is not None and room > 0 else []

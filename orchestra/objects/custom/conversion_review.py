@@ -5,7 +5,7 @@ Source: k8s.io/apiextensions-apiserver/pkg/apiserver/conversion/webhook_converte
 
 import json
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, OrchestraError
@@ -13,13 +13,15 @@ from orchestra.objects.codec import decode
 from orchestra.objects.codec.content import encoded_content
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import meta
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
@@ -36,7 +38,7 @@ class Review:
     """One request to convert some objects to an apiVersion."""
 
     def __init__(
-        self, offered: Sequence[str], uid: str, objects: Sequence[UntypedObject], wanted: str
+        self, offered: Sequence[str], uid: str, objects: "Sequence[custom.CustomObject]", wanted: str
     ) -> None:
         """Makes the request, in the first version that the webhook has `offered` and that masters speak."""
         self._version = next((each for each in offered if each in _VERSIONS), "")
@@ -53,7 +55,7 @@ class Review:
         listed = b",".join(map(_typed, self._objects))
         return b'%b,"objects":[%b]}}' % (json.dumps(head).encode()[:-2], listed)
 
-    def converted(self, answer: bytes) -> list[UntypedObject]:
+    def converted(self, answer: bytes) -> "list[custom.CustomObject]":
         """Copies of the objects with the answer's content, labels and annotations. Raises: WrongAnswer."""
         documents = self._documents(answer)
         if len(documents) != len(self._objects):
@@ -91,7 +93,7 @@ class Review:
         documents = response.get("convertedObjects")
         return documents if isinstance(documents, list) else []
 
-    def _converted(self, obj: UntypedObject, document: Any) -> UntypedObject:
+    def _converted(self, obj: "custom.CustomObject", document: Any) -> "custom.CustomObject":
         """The object that the webhook's `document` makes of `obj`. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
@@ -111,7 +113,7 @@ class Review:
         return converted
 
 
-def _typed(obj: UntypedObject) -> bytes:
+def _typed(obj: "custom.CustomObject") -> bytes:
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
     return b"%b,%b" % (head[:-1], json_of(type(obj), public(obj).SerializeToString())[1:])
 

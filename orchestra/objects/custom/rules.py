@@ -3,14 +3,16 @@
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource. The objects are in the request's version.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base import large_json
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.custom.version import Version
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.validation.metadata import STANDARD_FINALIZERS
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 
 def with_status_of(content: bytes, source: bytes) -> bytes:
@@ -31,7 +33,12 @@ def _parsed(content: bytes) -> dict[str, Any]:
 
 
 def violations(
-    form: Version, new: UntypedObject, old: UntypedObject | None, *, status_only: bool, warnings: list[str]
+    form: Version,
+    new: "custom.CustomObject",
+    old: "custom.CustomObject | None",
+    *,
+    status_only: bool,
+    warnings: list[str],
 ) -> list[Violation]:
     """Checks an object against its schema and the paths of its scale. `warnings` gets what only warns."""
     document = _document(new)
@@ -43,13 +50,13 @@ def violations(
     return found
 
 
-def _document(obj: UntypedObject) -> dict[str, Any]:
+def _document(obj: "custom.CustomObject") -> dict[str, Any]:
     """As much of an object as a schema can restrict."""
     metadata = {name: value for name in ("name", "generateName") if (value := getattr(obj.metadata, name))}
     return {"apiVersion": obj.apiVersion, "kind": obj.kind, "metadata": metadata, **content_of(obj)}
 
 
-def finalizer_warnings(new: UntypedObject, old: UntypedObject | None) -> list[Violation]:
+def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
     """Only custom objects may have finalizers without a slash, and each new one gets a warning."""
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()

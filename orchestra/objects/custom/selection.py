@@ -1,13 +1,15 @@
 """Field selectors of custom objects, which may name the `selectableFields` of the requested version."""
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.custom.columns import text_of
 from orchestra.objects.custom.version import Version
 from orchestra.objects.field_selectors import FieldSelector
-from orchestra.objects.kinds import UntypedObject
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 
 def split(form: Version, selector: FieldSelector | None) -> tuple[FieldSelector | None, FieldSelector]:
@@ -22,7 +24,7 @@ def split(form: Version, selector: FieldSelector | None) -> tuple[FieldSelector 
     return FieldSelector(of_metadata), FieldSelector(tuple(of_content))
 
 
-def meets(obj: UntypedObject, selector: FieldSelector) -> bool:
+def meets(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Whether the content of an object, in the version that is asked for, meets all requirements."""
     content = content_of(obj)
     equalities, excluded = selector.grouped

@@ -14,7 +14,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.custom.columns import Columns
 from orchestra.objects.custom.layouts import layout_of_schema, stated_nulls
 from orchestra.objects.custom.scale import ScalePaths
-from orchestra.objects.kinds import AddedKind, UntypedObject
+from orchestra.objects.kinds import AddedKind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm
@@ -100,7 +100,7 @@ class Version(Resource, CustomForm):
         """The version's Table."""
         return Columns(self.spec.additionalPrinterColumns)
 
-    def adopt(self, obj: UntypedObject) -> UntypedObject:
+    def adopt(self, obj: Any) -> Any:
         """Makes a CustomObject one of this kind and version, in place and unconverted, and returns it."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
@@ -108,13 +108,13 @@ class Version(Resource, CustomForm):
         obj.namespaced = self.namespaced
         return obj
 
-    def to_stored(self, obj: UntypedObject) -> UntypedObject:
+    def to_stored(self, obj: Any) -> Any:
         return self.adopt(obj)
 
-    def replicas(self, obj: UntypedObject) -> int:
+    def replicas(self, obj: custom.CustomObject) -> int:
         return (self.scale and self.scale.replicas(content_of(obj))) or 0
 
-    def settle(self, obj: UntypedObject) -> list[FieldProblem]:
+    def settle(self, obj: custom.CustomObject) -> list[FieldProblem]:
         """Prunes and defaults a written object in place. Returns what `Schema.prune` has found.
 
         Raises: BadRequest if its content is no JSON object, or is beyond the limits.
@@ -128,7 +128,7 @@ class Version(Resource, CustomForm):
         obj.schemaHash = self.schema_hash
         return problems
 
-    def check_applied(self, obj: UntypedObject, config: Mapping[str, object], subresource: str) -> None:
+    def check_applied(self, obj: Any, config: Mapping[str, object], subresource: str) -> None:
         """Kubernetes drops the nulls of an update, and refuses those of an apply."""
         if b"null" not in obj.content:
             return
@@ -142,25 +142,27 @@ class Version(Resource, CustomForm):
         ):
             raise invalid(self.kind, obj.metadata.name, found)
 
-    def read(self, obj: UntypedObject) -> UntypedObject:
+    def read(self, obj: custom.CustomObject) -> custom.CustomObject:
         """A stored object of this version, settled. It is copied only if the schema is not the same."""
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
-        settled = self.adopt(copy_of(obj))
+        settled = copy_of(obj)
+        self.adopt(settled)
         content = content_of(obj)
         self.schema.read(content)
         settled.content = encoded_content(content)
         settled.schemaHash = self.schema_hash
         return settled
 
-    def take(self, obj: UntypedObject) -> UntypedObject:
+    def take(self, obj: custom.CustomObject) -> custom.CustomObject:
         """Finishes a conversion to this version in place. As in Kubernetes, it prunes and sets no default."""
         if obj.schemaHash != self.schema_hash:
             content = content_of(obj)
             self.schema.prune(content)
             obj.content = encoded_content(content)
             obj.schemaHash = 0 if self.schema.has_defaults else self.schema_hash
-        return self.adopt(obj)
+        self.adopt(obj)
+        return obj
 
     def serves(self, encoded: bytes) -> bool:
         """Whether an encoded object is a settled one of this version. It decodes nothing."""

@@ -4,14 +4,14 @@ The diagnosis of sites (control/insight/route_checks) reports them.
 """
 
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.https import Standing
 from orchestra.objects.printers.ages import duration
 
 _WARNING_SECONDS = 14 * 86400
 
 
-def standing_finding(obj: UntypedObject, standing: Standing, now: int) -> Finding | None:
+def standing_finding(obj: ApiObject, standing: Standing, now: int) -> Finding | None:
     """Returns the finding for a certificate that has a problem or is near its end. `now` is a Unix time."""
     its = obj.metadata
     what = f"the certificate of {kind_of(obj).kind.lower()} {its.namespace}/{its.name}"

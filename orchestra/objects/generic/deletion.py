@@ -4,10 +4,12 @@
 and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
 """
 
+from typing import Generic
+
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import meta
 
@@ -18,7 +20,7 @@ PROPAGATION_POLICIES = ("Background", "Foreground", "Orphan")
 
 
 @dataclass(frozen=True, slots=True)
-class DeletePlan:
+class DeletePlan(Generic[ObjectT_co]):
     """What a delete changes in the store.
 
     remove: the object is removed now. updated: otherwise, the object to store; None if it was deleted before
@@ -26,10 +28,10 @@ class DeletePlan:
     """
 
     remove: bool
-    updated: UntypedObject | None = None
+    updated: ObjectT_co | None = None
 
 
-def plan_delete(obj: UntypedObject, options: meta.DeleteOptions | None, now_ns: int) -> DeletePlan:
+def plan_delete(obj: ObjectT, options: meta.DeleteOptions | None, now_ns: int) -> DeletePlan[ObjectT]:
     """What deleting `obj` does now.
 
     Raises: PreconditionFailed when the options demand another uid or resourceVersion; BadRequest for an
@@ -47,7 +49,7 @@ def plan_delete(obj: UntypedObject, options: meta.DeleteOptions | None, now_ns: 
     return DeletePlan(remove=False, updated=marked if marked != obj else None)
 
 
-def finalizers_done(obj: UntypedObject) -> bool:
+def finalizers_done(obj: ApiObject) -> bool:
     """Whether a deleted object can be removed: no finalizer and no grace period holds it."""
     metadata = obj.metadata
     if (
@@ -100,7 +102,7 @@ def _set_finalizers(metadata: meta.ObjectMeta, policy: str) -> None:
         metadata.finalizers.extend(kept)
 
 
-def _mark(kind: Kind, obj: UntypedObject, options: meta.DeleteOptions, now_ns: int) -> None:
+def _mark(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, now_ns: int) -> None:
     metadata = obj.metadata
     grace = strategy_of(kind).grace_seconds(obj, options)
     if metadata.HasField("deletionTimestamp"):

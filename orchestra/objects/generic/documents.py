@@ -1,22 +1,25 @@
 """Any object, built in or custom, as the JSON of Kubernetes' API and back: what a webhook or CEL sees."""
 
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.objects.codec import Decoded, decode, served_json
 from orchestra.objects.codec.zero_values import clear_zeros
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.packing import public
 from orchestra.objects.ownership.recording import with_visible_reset
 
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
-def document_of(form: Resource, obj: UntypedObject) -> dict[str, Any]:
+
+def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     """An object of the stored kind as the REST API serves it in a form, with apiVersion and kind.
 
     A custom object keeps its own version: `ObjectStore.converted` gives it another one. The caller may change
     the result.
     """
-    api_version = form.api_version if form.stored.is_built_in else obj.apiVersion
+    api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
     return {"apiVersion": api_version, "kind": form.kind, **served_json(form.from_stored(public(obj)))}
 
 

@@ -8,6 +8,7 @@ Pure functions of the objects, used by the store of typed objects. A create runs
 
 from collections.abc import Callable
 from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound
 from orchestra.base.offloading import yield_to_loop_thread
@@ -16,12 +17,15 @@ from orchestra.objects.codec.zero_values import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
-from orchestra.objects.kinds import POD, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import POD, Kind, ObjectT, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import core, meta
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithStatus
 
 __all__ = [
     "DeletePlan",
@@ -46,7 +50,7 @@ GENERATED_SUFFIX_LENGTH = 5
 SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
 # Metadata that only the server sets. A create drops them.
-_SERVER_ONLY = (
+_SERVER_ONLY: Final = (
     "selfLink",
     "resourceVersion",
     "deletionTimestamp",
@@ -80,7 +84,7 @@ def random_suffix(choices: Callable[..., list[str]]) -> str:
     return "".join(choices(SUFFIX_ALPHABET, k=GENERATED_SUFFIX_LENGTH))
 
 
-def prepare_create(obj: UntypedObject, *, now_ns: int, uid: str, name_suffix: str) -> UntypedObject:
+def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> ObjectT:
     """The object that a create stores: with an identity, without what only the server may set.
 
     name_suffix: completes a generateName (`GENERATED_SUFFIX_LENGTH` characters).
@@ -102,13 +106,14 @@ def prepare_create(obj: UntypedObject, *, now_ns: int, uid: str, name_suffix: st
     if _has_generation(kind):
         metadata.generation = 1
     if kind.has_status and not strategy_of(kind).keeps_status:
-        created.status.Clear()
-        created.status.SetInParent()
+        status = cast("ObjectWithStatus", created).status
+        status.Clear()
+        status.SetInParent()
     strategy_of(kind).prepare_create(created, now_ns)
     return created
 
 
-def prepare_update(new: UntypedObject, old: UntypedObject, *, subresource: str, now_ns: int) -> UntypedObject:
+def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int) -> ObjectT:
     """The object that an update of `old` stores; equal to `old` when nothing changes.
 
     subresource: "" for the object without its status, "status", or a part of the spec that the kind's
@@ -120,8 +125,10 @@ def prepare_update(new: UntypedObject, old: UntypedObject, *, subresource: str, 
     kind = kind_of(old)
     check_same_object(kind, old.metadata, new.metadata.uid, new.metadata.resourceVersion)
     check_has(kind, subresource, old.metadata.name)
+    updated: ObjectT
     if not subresource:
-        return _content_replaced(kind, new, old, now_ns)
+        updated = _content_replaced(kind, new, old, now_ns)
+        return updated
     if subresource == "status":
         updated = _status_replaced(kind, new, old)
     else:
@@ -156,7 +163,8 @@ def _conflict(kind: Kind, name: str, why: str) -> Conflict:
     )
 
 
-def _status_replaced(kind: Kind, new: UntypedObject, old: UntypedObject) -> UntypedObject:
+# The next helpers take `Any`, because only `kind` shows whether the objects have a spec or a status.
+def _status_replaced(kind: Kind, new: Any, old: Any) -> Any:
     updated = copy_of(old)
     yield_to_loop_thread()
     if same(new.status, old.status):
@@ -166,7 +174,7 @@ def _status_replaced(kind: Kind, new: UntypedObject, old: UntypedObject) -> Unty
     return updated
 
 
-def _part_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, subresource: str) -> UntypedObject:
+def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
     part.copy(updated, new)
@@ -176,7 +184,7 @@ def _part_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, subresour
     return updated
 
 
-def _content_replaced(kind: Kind, new: UntypedObject, old: UntypedObject, now_ns: int) -> UntypedObject:
+def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     updated = copy_of(new)
     # Each copy or comparison of a large definition keeps the interpreter's lock for tens of milliseconds.
     yield_to_loop_thread()
@@ -214,7 +222,7 @@ def _has_generation(kind: Kind) -> bool:
     return has_spec(kind) if declared is None else declared
 
 
-def _content_differs(kind: Kind, new: UntypedObject, old: UntypedObject) -> bool:
+def _content_differs(kind: Kind, new: Any, old: Any) -> bool:
     if has_spec(kind):
         return bool(new.spec != old.spec)
     left = copy_of(new)

@@ -5,13 +5,15 @@ were written for. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, cast
+
+from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest, Conflict, Invalid, Violation, invalid
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
-from orchestra.objects.kinds import JOB, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import JOB, ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata
 from orchestra.objects.validation.violations import Findings
@@ -25,7 +27,7 @@ _PROTECTED: Final = (
 )
 
 
-def check_version_given(obj: UntypedObject) -> None:
+def check_version_given(obj: ApiObject) -> None:
     """Raises Invalid for an update without a resourceVersion, if the object's kind demands one."""
     kind = kind_of(obj)
     if not obj.metadata.resourceVersion and strategy_of(kind).update_needs_version:
@@ -63,7 +65,7 @@ def check_same_name(new: meta.ObjectMeta, stored: meta.ObjectMeta) -> None:
         )
 
 
-def check_update(wanted: UntypedObject, old: UntypedObject, subresource: str) -> None:
+def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
     """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
     new = wanted.metadata
     stored = old.metadata
@@ -77,7 +79,7 @@ def check_update(wanted: UntypedObject, old: UntypedObject, subresource: str) ->
     if not subresource:
         if new.deletionTimestamp.seconds and not stored.HasField("deletionTimestamp"):
             found.immutable("metadata.deletionTimestamp", to_json(new)["deletionTimestamp"])
-        grace = "deletionGracePeriodSeconds"
+        grace: Final = "deletionGracePeriodSeconds"
         if new.HasField(grace) and not (
             stored.HasField(grace) and getattr(new, grace) == getattr(stored, grace)
         ):
@@ -107,7 +109,7 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
     ) * bool(repeated)
 
 
-def write_metadata(updated: UntypedObject, wanted: meta.ObjectMeta, subresource: str) -> None:
+def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
     """Copies the metadata that a write of the subresource also changes."""
     strategy = strategy_of(kind_of(updated))
     metadata = updated.metadata
@@ -120,7 +122,7 @@ def write_metadata(updated: UntypedObject, wanted: meta.ObjectMeta, subresource:
                 del metadata.annotations[key]
             annotate(metadata, wanted.annotations)
         else:
-            metadata.ClearField(name)
+            cast("Message", metadata).ClearField(name)
             getattr(metadata, name).MergeFrom(getattr(wanted, name))
 
 
@@ -131,7 +133,7 @@ def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
     )
 
 
-def metadata_violations(new: UntypedObject, old: UntypedObject) -> list[Violation]:
+def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
     """What a write of a subresource has made wrong in the metadata."""
     if new.metadata == old.metadata:
         return []
@@ -143,7 +145,7 @@ def metadata_violations(new: UntypedObject, old: UntypedObject) -> list[Violatio
 
 
 def delete_options(
-    obj: UntypedObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
+    obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
 ) -> meta.DeleteOptions:
     """Checks the preconditions of a delete, and returns its options with the kind's default policy.
 

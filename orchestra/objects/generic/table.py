@@ -4,7 +4,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from orchestra.objects.docs.columns import COLUMN_DOCS
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 
 _SPELT: Final = {name.upper(): name for name in COLUMN_DOCS}
@@ -86,7 +86,7 @@ def column_definitions(kind: Kind) -> list[dict[str, Any]]:
     ]
 
 
-def cells(kind: Kind, obj: UntypedObject, now_ns: int) -> list[Any]:
+def cells(kind: Kind, obj: ApiObject, now_ns: int) -> list[Any]:
     """The `cells` of an object's row, one for each column."""
     row = strategy_of(kind).row(obj, now_ns)
     return [_typed(row[column.at], column.actual) for column in _columns(kind)]

@@ -10,7 +10,7 @@ from itertools import islice
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.generic.defaults import with_defaults
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
 from orchestra.objects.validation.violations import Findings
@@ -24,14 +24,14 @@ from orchestra.objects.validation.workload.scale_to_zero import (
 WARNINGS_MAX = 200
 
 
-def validate_written(obj: UntypedObject, old: UntypedObject | None) -> list[Violation]:
+def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """The violations of an object as its writer has sent it, which its defaults and `old` would hide."""
     found = Findings()
     strategy_of(kind_of(obj)).validate_written(found.lenient, obj, old)
     return found.violations
 
 
-def validate_create(obj: UntypedObject, *, compiles: bool = True) -> list[Violation]:
+def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]:
     """The violations of an object that is about to be created. compiles: also those of its CEL."""
     found = Findings(compiles=compiles)
     _validate_object(found, obj)
@@ -39,7 +39,7 @@ def validate_create(obj: UntypedObject, *, compiles: bool = True) -> list[Violat
     return found.violations
 
 
-def validate_update(new: UntypedObject, old: UntypedObject, subresource: str = "") -> list[Violation]:
+def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> list[Violation]:
     """The violations of an object that is about to replace `old`.
 
     subresource: the part of the spec that was written, "" for the whole object. Violations that `old` has too
@@ -55,12 +55,12 @@ def validate_update(new: UntypedObject, old: UntypedObject, subresource: str = "
     if subresource:
         strategy.subresources[subresource].validate(found, new, old)
     else:
-        has_new_spec = hasattr(old, "spec") and new.spec != old.spec
+        has_new_spec = getattr(new, "spec", None) != getattr(old, "spec", None)
         strategy.validate_update(found, new, with_defaults(old) if has_new_spec else old)
     return found.violations
 
 
-def validate_status_update(new: UntypedObject, old: UntypedObject) -> list[Violation]:
+def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
     """The violations of a written status."""
     found = Findings()
     validate_metadata_update(found, new.metadata, old.metadata)
@@ -68,7 +68,7 @@ def validate_status_update(new: UntypedObject, old: UntypedObject) -> list[Viola
     return found.violations
 
 
-def warnings_of(obj: UntypedObject, old: UntypedObject = None) -> list[Violation]:
+def warnings_of(obj: ApiObject, old: ApiObject | None = None) -> list[Violation]:
     """What is valid and does not work as its author may expect, in the order of the fields."""
     strategy = strategy_of(kind_of(obj))
     found = strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old)
@@ -78,7 +78,7 @@ def warnings_of(obj: UntypedObject, old: UntypedObject = None) -> list[Violation
     return [*of_sleep, *of_name, *islice(found, WARNINGS_MAX)]
 
 
-def status_warnings_of(obj: UntypedObject) -> list[Violation]:
+def status_warnings_of(obj: ApiObject) -> list[Violation]:
     """The warnings of a write of the object's status."""
     return list(islice(strategy_of(kind_of(obj)).status_warnings(obj), WARNINGS_MAX))
 
@@ -98,13 +98,13 @@ def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
         yield Violation("metadata.name", f"{message}: [{' '.join(problems)}]")
 
 
-def _object_violations(obj: UntypedObject) -> list[Violation]:
+def _object_violations(obj: ApiObject) -> list[Violation]:
     found = Findings()
     _validate_object(found, obj)
     return found.violations
 
 
-def _validate_object(found: Findings, obj: UntypedObject) -> None:
+def _validate_object(found: Findings, obj: ApiObject) -> None:
     kind = kind_of(obj)
     validate_metadata(found, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(found, obj)

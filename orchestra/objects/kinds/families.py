@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from typing import Protocol, TypeAlias
 
     from orchestra.objects.kinds import ApiObject
-    from orchestra.pb import admissionregistration, apps, batch, core, rbac
+    from orchestra.pb import admissionregistration, apiextensions, apiregistration, apps, batch, core, rbac
 
     # A ReplicaSet or its predecessor, whose `spec.selector` is a plain map of labels.
     ReplicaSetLike: TypeAlias = apps.ReplicaSet | core.ReplicationController
@@ -22,6 +22,11 @@ if TYPE_CHECKING:
     # The kinds that create pods from `spec.template` and select them by `spec.selector`.
     WorkloadObject: TypeAlias = ScalableObject | apps.DaemonSet | batch.Job
 
+    # All that users think of as an application. A CronJob's pod template is in its Job template.
+    WorkloadOrCronJob: TypeAlias = WorkloadObject | batch.CronJob
+    # The kinds that roll out changes of their template, and keep a history of its revisions.
+    RevisionedObject: TypeAlias = apps.Deployment | apps.StatefulSet | apps.DaemonSet
+
     RoleLike: TypeAlias = rbac.Role | rbac.ClusterRole
     RoleBindingLike: TypeAlias = rbac.RoleBinding | rbac.ClusterRoleBinding
 
@@ -29,6 +34,17 @@ if TYPE_CHECKING:
     WebhookConfigurationLike: TypeAlias = (
         admissionregistration.MutatingWebhookConfiguration
         | admissionregistration.ValidatingWebhookConfiguration
+    )
+
+    # How to reach an admission webhook or a conversion webhook.
+    WebhookClientConfig: TypeAlias = (
+        admissionregistration.WebhookClientConfig | apiextensions.WebhookClientConfig
+    )
+    # The Service in front of a webhook or an aggregated API server.
+    ServiceReference: TypeAlias = (
+        admissionregistration.ServiceReference
+        | apiextensions.ServiceReference
+        | apiregistration.ServiceReference
     )
 
     class ObjectWithSpec(ApiObject, Protocol):
@@ -44,6 +60,7 @@ if TYPE_CHECKING:
         def status(self) -> Any: ...
 
 else:
-    ReplicaSetLike = ScalableObject = WorkloadObject = Any
+    ReplicaSetLike = ScalableObject = WorkloadObject = WorkloadOrCronJob = RevisionedObject = Any
     RoleLike = RoleBindingLike = WebhookLike = WebhookConfigurationLike = Any
+    WebhookClientConfig = ServiceReference = Any
     ObjectWithSpec = ObjectWithStatus = Any

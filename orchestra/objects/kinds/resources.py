@@ -8,9 +8,16 @@ own: `events.k8s.io/v1` shows the Events of the core group, and `autoscaling/v1`
 from collections.abc import Mapping
 from functools import cache, cached_property
 from importlib import import_module
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
-from orchestra.objects.kinds import EVENT, HORIZONTAL_POD_AUTOSCALER, KINDS, Kind, UntypedObject
+from orchestra.objects.kinds import (
+    EVENT,
+    HORIZONTAL_POD_AUTOSCALER,
+    KINDS,
+    ApiObject,
+    Kind,
+    ObjectT,
+)
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -18,18 +25,22 @@ if TYPE_CHECKING:
     from orchestra.base.errors import Violation
 
 
-class View:
+_StoredT = TypeVar("_StoredT", bound=ApiObject)
+_ServedT = TypeVar("_ServedT", bound=ApiObject)
+
+
+class View(Generic[_StoredT, _ServedT]):
     """Converts between a stored kind and another form of it. A conversion returns a new object."""
 
-    message: "type[Message]"
+    message: type[_ServedT]
     # What `explain` says of the view's messages and their fields.
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
-    def from_stored(self, obj: UntypedObject) -> UntypedObject:
+    def from_stored(self, obj: _StoredT) -> _ServedT:
         """The stored object in the view's form."""
         raise NotImplementedError
 
-    def to_stored(self, obj: UntypedObject) -> UntypedObject:
+    def to_stored(self, obj: _ServedT) -> _StoredT:
         """An object of the view's form as it is stored."""
         raise NotImplementedError
 
@@ -37,7 +48,7 @@ class View:
         """A field selector of the view, with the paths of the stored kind."""
         return text
 
-    def violations(self, new: UntypedObject, old: UntypedObject | None) -> "list[Violation]":
+    def violations(self, new: _StoredT, old: _StoredT | None) -> "list[Violation]":
         """Checks what holds only for writes through the view. Both objects have the stored form."""
         return []
 
@@ -59,7 +70,7 @@ class Resource:
         self,
         stored: Kind,
         api_version: str = "",
-        view: View | str | None = None,
+        view: View[Any, Any] | str | None = None,
         *,
         short_names: tuple[str, ...] = (),
         categories: tuple[str, ...] = (),
@@ -85,15 +96,15 @@ class Resource:
         return f"<Resource {self.api_version} {self.plural}>"
 
     @cached_property
-    def view(self) -> View | None:
+    def view(self) -> View[Any, Any] | None:
         """The conversions of a view, None for a kind that is served as it is stored."""
         if not isinstance(self._view, str):
             return self._view
-        found: View = import_module(f"orchestra.objects.views.{self._view}").VIEW
+        found: View[Any, Any] = import_module(f"orchestra.objects.views.{self._view}").VIEW
         return found
 
     @property
-    def message(self) -> "type[Message]":
+    def message(self) -> type[ApiObject]:
         """The class of the objects in this form."""
         return self.stored.message if self.view is None else self.view.message
 
@@ -107,18 +118,18 @@ class Resource:
         """Whether the next object that is decoded or written has a large schema compiled."""
         return False
 
-    def adopt(self, obj: UntypedObject) -> UntypedObject:
+    def adopt(self, obj: ObjectT) -> ObjectT:
         """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""
         return obj
 
-    def check_applied(self, obj: UntypedObject, config: Mapping[str, object], subresource: str) -> None:
+    def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
         """Raises Invalid for what a server-side apply may not have put into an object, and an update may."""
 
-    def from_stored(self, obj: UntypedObject) -> UntypedObject:
+    def from_stored(self, obj: ApiObject) -> ApiObject:
         """A stored object in this form; `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.from_stored(obj)
 
-    def to_stored(self, obj: UntypedObject) -> UntypedObject:
+    def to_stored(self, obj: ApiObject) -> ApiObject:
         """An object of this form as it is stored; `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.to_stored(obj)
 

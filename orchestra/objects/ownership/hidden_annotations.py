@@ -6,12 +6,12 @@ keeps the same ones in that client's updates.
 
 from collections.abc import Iterable
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.entries import APPLY, from_messages
 from orchestra.objects.ownership.packing import pack_of, unpacked
 
 
-def hidden_from(manager: str, keys: Iterable[str], obj: UntypedObject) -> list[str]:
+def hidden_from(manager: str, keys: Iterable[str], obj: ApiObject) -> list[str]:
     """Returns those of `keys` that the object has, and that are not in a user's configuration.
 
     An annotation is in a configuration if `manager` has written it, or if anybody has applied it.

@@ -4,18 +4,21 @@ Source: Kubernetes, "Specifying a Disruption Budget for your Application".
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.objects import intstr
-from orchestra.objects.kinds import DEPLOYMENT, Kind, UntypedObject, kind_for
+from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_for
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core, meta, policy
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
+
 # Finds an object of the budget's namespace by kind and name.
-Lookup = Callable[[Kind, str], UntypedObject | None]
+Lookup = Callable[[Kind[Any], str], "ScalableObject | None"]
 
 # How long a pod counts as unhealthy after a client has entered it in status.disruptedPods.
 DISRUPTED_NS: Final = 120_000_000_000
@@ -54,7 +57,7 @@ def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
     return budget.spec.HasField("maxUnavailable") or intstr.is_string(budget.spec.minAvailable)
 
 
-def scalable_controller(obj: UntypedObject) -> tuple[Kind, str] | None:
+def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
     """Kind and name of the object's controller, if that has replicas."""
     for owner in obj.metadata.ownerReferences:
         if owner.controller and (kind := kind_for(owner.apiVersion, owner.kind)) and kind.scalable:

@@ -4,14 +4,18 @@ Source: Kubernetes, "Limit Ranges".
 """
 
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.defaults import set_pod_defaults
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, UntypedObject, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ObjectT, kind_of
 from orchestra.objects.pods.resources import pod_amounts, pod_limits
 from orchestra.objects.policies.amounts import Amounts, from_integers, parsed
 from orchestra.objects.quantity import NANO
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec
 
 LIMITED = (POD, PERSISTENT_VOLUME_CLAIM)
 # This annotation tells the reader of a pod where the values come from that its manifest does not have.
@@ -19,7 +23,7 @@ _ANNOTATION = "kubernetes.io/limit-ranger"
 _AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
 
 
-def combinations(obj: UntypedObject, ranges: Sequence[core.LimitRange]) -> int:
+def combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
     """How many pairs of a container and a bound or a default there are, which is the work on an object."""
     items = (item for each in ranges for item in each.spec.limits)
     amounts = sum(1 + sum(len(getattr(item, field)) for field in _AMOUNTS) for item in items)
@@ -27,9 +31,9 @@ def combinations(obj: UntypedObject, ranges: Sequence[core.LimitRange]) -> int:
     return amounts * (1 + len(obj.spec.initContainers) + len(obj.spec.containers) if is_pod else 1)
 
 
-def with_defaults(obj: UntypedObject, ranges: Sequence[core.LimitRange]) -> UntypedObject:
+def with_defaults(obj: ObjectT, ranges: Sequence[core.LimitRange]) -> ObjectT:
     """Returns a pod with the default requests and limits filled in. Of several ranges, the first wins."""
-    if not ranges or kind_of(obj) is not POD:
+    if not ranges or not isinstance(obj, core.Pod):
         return obj
     pod = copy_of(obj)
     notes = [
@@ -55,7 +59,7 @@ def _fill(container: core.Container, item: core.LimitRangeItem) -> list[str]:
     return filled
 
 
-def violations(obj: UntypedObject, ranges: Sequence[core.LimitRange]) -> list[str]:
+def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list[str]:
     """The bounds that a valid pod or claim breaks."""
     return [
         f"{problem} ({where}LimitRange {each.metadata.name})"
@@ -66,7 +70,7 @@ def violations(obj: UntypedObject, ranges: Sequence[core.LimitRange]) -> list[st
     ]
 
 
-def _subjects(obj: UntypedObject, type_: str) -> Iterator[tuple[str, Amounts, Amounts]]:
+def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts, Amounts]]:
     """The parts of the object that a type of limit is about, with their requests and limits."""
     if kind_of(obj) is not POD:
         if type_ == PERSISTENT_VOLUME_CLAIM.kind:

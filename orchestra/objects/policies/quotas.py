@@ -5,7 +5,7 @@ Source: Kubernetes, "Resource Quotas".
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base.steps import Steps
 from orchestra.objects.kinds import (
@@ -15,8 +15,8 @@ from orchestra.objects.kinds import (
     POD,
     RESOURCE_CLAIM,
     SERVICE,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
 )
 from orchestra.objects.pods.phases import FINISHED
@@ -27,6 +27,9 @@ from orchestra.objects.quantity import ZERO, quantity_of
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import class_of
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.pb import resource, storage
 
 _ONE: Final = quantity_of(1)
 _OF_CLASS: Final = ".storageclass.storage.k8s.io/"
@@ -104,13 +107,13 @@ def _service(service: core.Service, now_ns: int) -> Amounts:
     return {"services.nodeports": quantity_of(ports), "services.loadbalancers": quantity_of(balanced)}
 
 
-def _claim(claim: UntypedObject, now_ns: int) -> Amounts:
+def _claim(claim: "storage.PersistentVolumeClaim", now_ns: int) -> Amounts:
     size = parsed(claim.spec.resources.requests).get("storage", ZERO)
     used = {"persistentvolumeclaims": _ONE, "requests.storage": size}
     return used | {class_of(claim) + _OF_CLASS + name: each for name, each in used.items()}
 
 
-def _devices(claim: UntypedObject, now_ns: int) -> Amounts:
+def _devices(claim: "resource.ResourceClaim", now_ns: int) -> Amounts:
     """Counts a ResourceClaim's devices by class. Of a request's alternatives, each class's largest counts."""
     total: Counter[str] = Counter()
     for request in claim.spec.devices.requests:
@@ -123,7 +126,7 @@ def _devices(claim: UntypedObject, now_ns: int) -> Amounts:
 
 
 # The kinds whose use depends on their spec. Others are only counted.
-MEASURED: Final[Mapping[Kind, Callable[[UntypedObject, int], Amounts]]] = {
+MEASURED: Final[Mapping[Kind, Callable[[Any, int], Amounts]]] = {
     POD: _pod,
     SERVICE: _service,
     PERSISTENT_VOLUME_CLAIM: _claim,
@@ -131,7 +134,7 @@ MEASURED: Final[Mapping[Kind, Callable[[UntypedObject, int], Amounts]]] = {
 }
 
 
-def may_differ(old: UntypedObject, new: UntypedObject) -> bool:
+def may_differ(old: Any, new: Any) -> bool:
     """Whether a change of an object can change what it uses."""
     kind = kind_of(new)
     if kind is POD and (new.status.phase in FINISHED or counts_until_ns(old) != counts_until_ns(new)):
@@ -142,7 +145,7 @@ def may_differ(old: UntypedObject, new: UntypedObject) -> bool:
     return kind in MEASURED and bool(old.spec != new.spec)
 
 
-def _usage(quota: core.ResourceQuota, obj: UntypedObject, now_ns: int) -> Amounts:
+def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
     if not in_scope(quota, obj):
         return {}
     kind = kind_of(obj)
@@ -152,7 +155,7 @@ def _usage(quota: core.ResourceQuota, obj: UntypedObject, now_ns: int) -> Amount
     return {name: amount for name, amount in used.items() if name in quota.spec.hard}
 
 
-def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[UntypedObject], now_ns: int) -> Amounts:
+def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[ApiObject], now_ns: int) -> Amounts:
     """What all objects of a kind use of the quota."""
     used = {name: ZERO for name in quota.spec.hard if kind_using(name) is kind or name == _count(kind)}
     for obj in objects:
@@ -173,7 +176,7 @@ class Tally:
         # The pods that are being deleted, by name, each with the time until which it counts.
         self._ending: dict[str, tuple[int, core.Pod]] = {}
 
-    def count(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def count(self, old: Any | None, new: Any | None) -> None:
         """Replaces the state of an object that was counted before by a newer one."""
         self.size += (new is not None) - (old is not None)
         if old is not None:
@@ -185,10 +188,10 @@ class Tally:
             if until_ns := self._until_ns(new):
                 self._ending[new.metadata.name] = until_ns, new
 
-    def _until_ns(self, obj: UntypedObject) -> int | None:
+    def _until_ns(self, obj: Any) -> int | None:
         return counts_until_ns(obj) if self._kind is POD else None
 
-    def _add(self, obj: UntypedObject, now_ns: int, sign: int) -> None:
+    def _add(self, obj: ApiObject, now_ns: int, sign: int) -> None:
         for name, amount in _usage(self._quota, obj, now_ns).items():
             if name in self._used:
                 self._used[name] += amount if sign > 0 else -amount
@@ -207,7 +210,7 @@ class Tally:
         return min((until_ns for until_ns, _ in self._ending.values()), default=None)
 
 
-def growth(quota: core.ResourceQuota, new: UntypedObject, old: UntypedObject | None, now_ns: int) -> Amounts:
+def growth(quota: core.ResourceQuota, new: ApiObject, old: ApiObject | None, now_ns: int) -> Amounts:
     """What a write adds to the quota's use."""
     before = {} if old is None else _usage(quota, old, now_ns)
     changes = {name: amount - before.get(name, ZERO) for name, amount in _usage(quota, new, now_ns).items()}

@@ -1,9 +1,9 @@
 """The scopes by which a ResourceQuota counts only some pods or claims."""
 
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ApiObject, Kind, kind_of
 from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.pods.qos import qos_class
 from orchestra.pb import core, storage
@@ -14,7 +14,7 @@ class Scope(NamedTuple):
 
     kind: Kind
     # Tells whether an object is in the scope. With `has_names`, it returns the names of the object's classes.
-    value: Callable[[UntypedObject], bool | set[str]]
+    value: Callable[[Any], bool | set[str]]
     has_names: bool = False
 
 
@@ -51,12 +51,12 @@ def requirements_of(quota: core.ResourceQuota) -> list[core.ScopedResourceSelect
     return [*plain, *quota.spec.scopeSelector.matchExpressions]
 
 
-def in_scope(quota: core.ResourceQuota, obj: UntypedObject) -> bool:
+def in_scope(quota: core.ResourceQuota, obj: ApiObject) -> bool:
     """Whether the object is in every scope of the quota."""
     return all(_meets(requirement, obj) for requirement in requirements_of(quota))
 
 
-def _meets(requirement: core.ScopedResourceSelectorRequirement, obj: UntypedObject) -> bool:
+def _meets(requirement: core.ScopedResourceSelectorRequirement, obj: ApiObject) -> bool:
     scope = SCOPES[requirement.scopeName]
     if kind_of(obj) is not scope.kind:
         return False

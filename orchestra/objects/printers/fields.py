@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from orchestra.objects.codec import Schema, schema_of, to_json
 from orchestra.objects.codec.manifest import type_meta
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.description import Description
 
 _WORDS = re.compile(r"[A-Z]{2,}s?(?![a-z])|[A-Z]?[a-z0-9]+|[A-Z]")
@@ -28,7 +28,7 @@ def _word(word: str) -> str:
     return word.upper() if word.upper() in _AS_THEY_ARE else word.capitalize()
 
 
-def describe_object(out: Description, obj: UntypedObject) -> None:
+def describe_object(out: Description, obj: ApiObject) -> None:
     """All fields of an object but its labels and annotations."""
     body = to_json(obj, fill_required=False)
     metadata = {key: value for key, value in body.pop("metadata", {}).items() if key not in _LEFT_OUT}

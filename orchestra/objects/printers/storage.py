@@ -1,11 +1,14 @@
 """What the tables and descriptions of PersistentVolumes and their claims share."""
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description
 from orchestra.pb import meta
+
+if TYPE_CHECKING:
+    from orchestra.pb import storage
 
 _SHORT = {"ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX", "ReadWriteOncePod": "RWOP"}
 
@@ -20,12 +23,12 @@ def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
     return amounts["storage"].string if "storage" in amounts else "0"
 
 
-def phase(obj: UntypedObject) -> str:
+def phase(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
     """The phase of a volume or claim; Terminating once it is deleted."""
     return "Terminating" if obj.metadata.HasField("deletionTimestamp") else str(obj.status.phase)
 
 
-def describe_phase(out: Description, obj: UntypedObject) -> None:
+def describe_phase(out: Description, obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> None:
     """The phase, and for how long the object has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
     lasts = f" (lasts {since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""

@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
@@ -203,7 +203,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         about = obj.spec.signerName, obj.spec.username, _duration(obj), _state(obj)
         return [obj.metadata.name, age(obj.metadata, now_ns), *about]
 
-    def describe(self, out: Description, obj: Request, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: Request, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.certificate_requests import applicant_of
 
         out.metadata(obj.metadata)

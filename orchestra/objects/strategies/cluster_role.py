@@ -16,7 +16,7 @@ DOCS = {
 }
 
 
-class ClusterRoleStrategy(role.RoleStrategy):
+class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
     """A Role that may name paths, and collect the rules of others."""
 
     update_creates = True

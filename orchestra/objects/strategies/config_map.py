@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
@@ -46,7 +46,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
     def row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.title("Data")
         for key in sorted(obj.data):

@@ -6,7 +6,7 @@ from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -99,7 +99,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
     def pod_template(self, obj: batch.CronJob) -> core.PodTemplateSpec:
         return obj.spec.jobTemplate.spec.template
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: batch.CronJob, now_ns: int) -> list[str]:
         status = obj.status
         return [
             obj.metadata.name,
@@ -113,7 +113,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             selector_text(obj.spec.jobTemplate.spec.selector),
         ]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: batch.CronJob, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec

@@ -1,17 +1,21 @@
 """DaemonSet: keeps one pod running on each node that its template allows."""
 
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import apps
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 DOCS = {
     "DaemonSet": {
@@ -146,7 +150,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     def related(self, obj: apps.DaemonSet) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: apps.DaemonSet, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
         from orchestra.objects.printers.containers import describe_template
         from orchestra.objects.strategies.replica_set import describe_pods
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
-from orchestra.objects.kinds import REPLICA_SET, UntypedObject
+from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -135,7 +135,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     def related(self, obj: apps.Deployment) -> Related:
         return Related(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: apps.Deployment, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]) -> None:
         from orchestra.objects.printers.containers import describe_template, int_or_string_text
 
         spec = obj.spec

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
@@ -125,9 +125,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             age(obj.metadata, now_ns),
         ]
 
-    def describe(
-        self, out: Description, obj: discovery.EndpointSlice, related: Sequence[UntypedObject]
-    ) -> None:
+    def describe(self, out: Description, obj: discovery.EndpointSlice, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.field("AddressType", obj.addressType)
         if obj.ports:

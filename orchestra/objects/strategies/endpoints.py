@@ -6,7 +6,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, first_few
@@ -85,7 +85,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
         ]
         return [obj.metadata.name, first_few(ready) or "<none>", age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: core.Endpoints, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.Endpoints, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.line("Subsets:")
         for subset in obj.subsets:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from orchestra.objects import names
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import Strategy
@@ -79,7 +79,7 @@ class EventStrategy(Strategy[core.Event]):
             obj.metadata.name,
         ]
 
-    def describe(self, out: Description, obj: core.Event, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.Event, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         about = obj.involvedObject
         out.field("Type", obj.type)

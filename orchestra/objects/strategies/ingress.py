@@ -1,12 +1,12 @@
 """Ingress: routes of HTTP requests from outside the cluster to Services."""
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
-from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, UntypedObject, kind_of
+from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, ApiObject
 from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, class_of
 from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.printers.ages import age
@@ -18,6 +18,9 @@ from orchestra.objects.validation.field_checks import choice, each, present
 from orchestra.objects.validation.ports import validate_port_number
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import networking
+
+if TYPE_CHECKING:
+    from orchestra.pb import discovery
 
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
 _HOSTS_SHOWN = 3
@@ -116,7 +119,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
             *(Related(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
         ]
 
-    def describe(self, out: Description, obj: networking.Ingress, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:
         spec = obj.spec
         backends = _Backends(related)
         default = backends.text(spec.defaultBackend) if spec.HasField("defaultBackend") else "<default>"
@@ -144,11 +147,11 @@ class IngressStrategy(Strategy[networking.Ingress]):
 class _Backends:
     """Describes backends with their endpoints."""
 
-    def __init__(self, related: Sequence[UntypedObject]) -> None:
-        self._services = {each.metadata.name: each for each in related if kind_of(each) is SERVICE}
-        self._slices: dict[str, list[UntypedObject]] = {}
+    def __init__(self, related: Sequence[ApiObject]) -> None:
+        self._services = {each.metadata.name: each for each in related if isinstance(each, SERVICE.message)}
+        self._slices: dict[str, list[discovery.EndpointSlice]] = {}
         for found in related:
-            if kind_of(found) is ENDPOINT_SLICE:
+            if isinstance(found, ENDPOINT_SLICE.message):
                 self._slices.setdefault(found.metadata.labels.get(SERVICE_NAME, ""), []).append(found)
 
     def text(self, backend: networking.IngressBackend) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.ingress import validate_object_reference
@@ -54,9 +54,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         parameters = f"{kind}/{given.name}" if obj.spec.HasField("parameters") else "<none>"
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
 
-    def describe(
-        self, out: Description, obj: networking.IngressClass, related: Sequence[UntypedObject]
-    ) -> None:
+    def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.field("Controller", obj.spec.controller)
         if obj.spec.HasField("parameters"):

@@ -1,13 +1,16 @@
 """Job: runs pods until a number of them has succeeded."""
 
 from collections.abc import Iterator, Sequence
+from typing import cast
+
+from google.protobuf.message import Message
 
 from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import names
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -106,7 +109,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         yield from super().warnings(obj)
         yield from job_warnings(obj.spec, "spec")
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: batch.Job, now_ns: int) -> list[str]:
         spec = obj.spec
         queue = f"1 of {spec.parallelism}" if spec.parallelism > 1 else "1"
         return [
@@ -119,7 +122,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             selector_text(spec.selector),
         ]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: batch.Job, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
         status = obj.status
@@ -198,7 +201,7 @@ def _duration(job: batch.Job, now_ns: int) -> str:
     return duration(until - job.status.startTime.seconds)
 
 
-def describe_job_spec(out: Description, spec: UntypedObject) -> None:
+def describe_job_spec(out: Description, spec: batch.JobSpec) -> None:
     """Prints the counts and limits that a Job's spec sets."""
     for title, field in (
         ("Parallelism", "parallelism"),
@@ -210,7 +213,7 @@ def describe_job_spec(out: Description, spec: UntypedObject) -> None:
         ("TTL Seconds After Finished", "ttlSecondsAfterFinished"),
         ("Active Deadline Seconds", "activeDeadlineSeconds"),
     ):
-        if spec.HasField(field):
+        if cast("Message", spec).HasField(field):
             out.field(title, getattr(spec, field))
 
 

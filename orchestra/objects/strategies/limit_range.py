@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.names import qualified_name
 from orchestra.objects.policies.amounts import parsed
 from orchestra.objects.printers.description import Description
@@ -73,10 +73,10 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
             if all(each.lenient for each in found.violations):
                 _order(found, path, item)
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.LimitRange, related: Sequence[ApiObject]) -> None:
         out.name(obj.metadata)
         rows = []
         for item in obj.spec.limits:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
@@ -107,7 +107,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def row(self, obj: core.Namespace, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.status.phase, age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: core.Namespace, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.Namespace, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.field("Status", obj.status.phase)
         if obj.status.conditions:

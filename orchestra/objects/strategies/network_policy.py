@@ -7,7 +7,7 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr, names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import selector_text
@@ -78,7 +78,7 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
                     if text.lower().startswith("::ffff:"):
                         yield Violation(where, "a block of IPv4 addresses in IPv6 form matches no connection")
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: networking.NetworkPolicy, related: Sequence[ApiObject]) -> None:
         out.name(obj.metadata)
         out.field("Created on", moment(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)

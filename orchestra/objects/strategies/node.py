@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.resources import is_extended
 from orchestra.objects.printers.ages import age, since
@@ -151,7 +151,7 @@ class NodeStrategy(Strategy[core.Node]):
     def related(self, obj: core.Node) -> Related:
         return Related(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
-    def describe(self, out: Description, obj: core.Node, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
         from orchestra.objects.printers.containers import describe_resources
 
         out.name(obj.metadata)

@@ -6,7 +6,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text, set_source_defaults
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
@@ -190,9 +190,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             spec.volumeMode or _UNSET,
         ]
 
-    def describe(
-        self, out: Description, obj: storage.PersistentVolume, related: Sequence[UntypedObject]
-    ) -> None:
+    def describe(self, out: Description, obj: storage.PersistentVolume, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.printers.fields import describe_message
 
         spec = obj.spec

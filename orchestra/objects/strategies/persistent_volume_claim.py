@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
@@ -139,7 +139,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         return Related(POD, obj.metadata.namespace)
 
     def describe(
-        self, out: Description, obj: storage.PersistentVolumeClaim, related: Sequence[UntypedObject]
+        self, out: Description, obj: storage.PersistentVolumeClaim, related: Sequence[core.Pod]
     ) -> None:
         from orchestra.objects.printers.fields import describe_message
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.fencing import own_grace_seconds
 from orchestra.objects.pods.isolation import CONFINED, is_confined
 from orchestra.objects.pods.phases import FINISHED
@@ -217,7 +217,7 @@ class PodStrategy(Strategy[core.Pod]):
             gates,
         ]
 
-    def describe(self, out: "Description", obj: core.Pod, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
         from orchestra.objects.printers.description import moment

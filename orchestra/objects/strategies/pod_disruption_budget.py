@@ -1,9 +1,12 @@
 """PodDisruptionBudget: limits how many of a set of pods may be evicted at a time."""
 
 from collections.abc import Sequence
+from typing import cast
+
+from google.protobuf.message import Message
 
 from orchestra.objects import intstr
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import selector_text
@@ -70,18 +73,22 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         validate_label_selector(found, obj.spec.selector, "spec.selector")
         found.choice("spec", obj.spec, "unhealthyPodEvictionPolicy", ("AlwaysAllow", "IfHealthyBudget"))
 
-    def validate_status_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
+    def validate_status_update(
+        self, found: Findings, new: policy.PodDisruptionBudget, old: policy.PodDisruptionBudget
+    ) -> None:
         for field in _COUNTS:
             found.at_least(f"status.{field}", getattr(new.status, field), 0)
         if new.status.conditions != old.status.conditions:
             validate_conditions(found.lenient, new.status.conditions, "status.conditions")
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
         bounds = _bounds(obj)
         cells = (str(intstr.value_of(bounds[field])) if field in bounds else "N/A" for field in _BOUNDS)
         return [obj.metadata.name, *cells, str(obj.status.disruptionsAllowed), age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(
+        self, out: Description, obj: policy.PodDisruptionBudget, related: Sequence[ApiObject]
+    ) -> None:
         out.name(obj.metadata)
         for field, value in _bounds(obj).items():
             out.field(_BOUNDS[field], str(intstr.value_of(value)))
@@ -93,8 +100,8 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
             out.field(title, str(getattr(obj.status, field)), 1)
 
 
-def _bounds(obj: UntypedObject) -> dict[str, meta.IntOrString]:
-    return {field: getattr(obj.spec, field) for field in _BOUNDS if obj.spec.HasField(field)}
+def _bounds(obj: policy.PodDisruptionBudget) -> dict[str, meta.IntOrString]:
+    return {field: getattr(obj.spec, field) for field in _BOUNDS if cast("Message", obj.spec).HasField(field)}
 
 
 STRATEGY = PodDisruptionBudgetStrategy()

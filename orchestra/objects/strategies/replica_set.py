@@ -1,9 +1,10 @@
 """ReplicaSet: keeps a number of equal pods running. Most are created by Deployments."""
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, ObjectT, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -11,6 +12,10 @@ from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, core
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ReplicaSetLike
+    from orchestra.pb import meta
 
 DOCS = {
     "ReplicaSet": {
@@ -38,19 +43,22 @@ DOCS = {
 }
 
 
-class ReplicasStrategy(WorkloadStrategy[ObjectT]):
+ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
+
+
+class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The table and description of ReplicaSets and ReplicationControllers."""
 
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
-    def validate_status_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
+    def validate_status_update(self, found: Findings, new: ReplicasT, old: ReplicasT) -> None:
         from orchestra.objects.validation.workload.replicated import validate_counts
 
         validate_counts(found, new.status, old.status)
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: ReplicasT, now_ns: int) -> list[str]:
         return [
             obj.metadata.name,
             str(obj.spec.replicas),
@@ -61,13 +69,14 @@ class ReplicasStrategy(WorkloadStrategy[ObjectT]):
             self._selector_text(obj),
         ]
 
-    def _selector_text(self, obj: UntypedObject) -> str:
-        return selector_text(obj.spec.selector)
+    def _selector_text(self, obj: ReplicasT) -> str:
+        # The strategy of ReplicationControllers, whose selector is a map, overrides this.
+        return selector_text(cast("meta.LabelSelector", obj.spec.selector))
 
-    def related(self, obj: UntypedObject) -> Related:
+    def related(self, obj: ReplicasT) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: ReplicasT, related: Sequence[core.Pod]) -> None:
         from orchestra.objects.printers.containers import describe_template
 
         out.name(obj.metadata)

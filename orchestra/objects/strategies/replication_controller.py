@@ -1,7 +1,6 @@
 """ReplicationController: the older form of a ReplicaSet, with plain labels as its selector."""
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.violations import Findings
@@ -66,7 +65,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
 
         return str(selector_from_map(obj.spec.selector))
 
-    def _selector_text(self, obj: UntypedObject) -> str:
+    def _selector_text(self, obj: core.ReplicationController) -> str:
         return labels_text(obj.spec.selector)
 
 

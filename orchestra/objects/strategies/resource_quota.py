@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.policies.quotas import kind_using
 from orchestra.objects.policies.scopes import SCOPES, requirements_of
 from orchestra.objects.printers.ages import age
@@ -80,7 +80,9 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
         if set(new.spec.scopes) != set(old.spec.scopes):
             found.immutable("spec.scopes", list(new.spec.scopes))
 
-    def validate_status_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
+    def validate_status_update(
+        self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota
+    ) -> None:
         for field in ("hard", "used"):
             for name, quantity in sorted(getattr(new.status, field).items()):
                 found.quantity(f"status.{field}[{name}]", quantity.string)
@@ -92,13 +94,13 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
             if "/" in name and kind_using(name) is None and not may_be_custom:
                 yield Violation(f"spec.hard[{name}]", f"bounds nothing: resources are named like {_EXAMPLES}")
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: core.ResourceQuota, now_ns: int) -> list[str]:
         cells = [f"{name}: {used}/{hard}" for name, used, hard in _rows(obj)]
         requests = ", ".join(cell for cell in cells if not cell.startswith("limits."))
         limits = ", ".join(cell for cell in cells if cell.startswith("limits."))
         return [obj.metadata.name, requests, limits, age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.ResourceQuota, related: Sequence[ApiObject]) -> None:
         out.name(obj.metadata)
         if scopes := [" ".join((r.scopeName, r.operator, *r.values)) for r in requirements_of(obj)]:
             out.field("Scopes", ", ".join(each.removesuffix(" Exists") for each in scopes))

@@ -1,8 +1,9 @@
 """Role: rights in one namespace."""
 
 from collections.abc import Iterable, Sequence
+from typing import TypeVar
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
@@ -42,7 +43,10 @@ def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
     return [[*key, f"[{' '.join(sorted(verbs[key]))}]"] for key in ordered]
 
 
-class RoleStrategy(Strategy[UntypedObject]):
+RoleT = TypeVar("RoleT", bound=rbac.Role | rbac.ClusterRole)
+
+
+class RoleStrategy(Strategy[RoleT]):
     """Also the base of ClusterRole's."""
 
     update_creates = True
@@ -51,7 +55,7 @@ class RoleStrategy(Strategy[UntypedObject]):
     describes_events = "never"
     docs = DOCS
 
-    def validate(self, found: Findings, obj: UntypedObject) -> None:
+    def validate(self, found: Findings, obj: RoleT) -> None:
         for index, rule in enumerate(obj.rules):
             path = f"rules[{index}]"
             urls = list(rule.nonResourceURLs)
@@ -69,13 +73,13 @@ class RoleStrategy(Strategy[UntypedObject]):
             if not urls and not rule.resources:
                 found.required(f"{path}.resources", "resource rules must supply at least one resource")
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: RoleT, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: RoleT, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.line("PolicyRule:")
         out.table(RULE_COLUMNS, rule_rows(obj.rules))
 
 
-STRATEGY = RoleStrategy()
+STRATEGY: RoleStrategy[rbac.Role] = RoleStrategy()

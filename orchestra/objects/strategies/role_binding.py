@@ -1,15 +1,19 @@
 """RoleBinding: gives users, groups and ServiceAccounts a role in one namespace."""
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import ROLE, UntypedObject
+from orchestra.objects.kinds import ROLE, ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import Findings
 from orchestra.pb import rbac
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RoleBindingLike
 
 _SUBJECTS = ("User", "Group", "ServiceAccount")
 
@@ -33,7 +37,7 @@ DOCS = {
 }
 
 
-class RoleBindingStrategy(Strategy[UntypedObject]):
+class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     """Also the base of ClusterRoleBinding's."""
 
     update_creates = True
@@ -43,13 +47,13 @@ class RoleBindingStrategy(Strategy[UntypedObject]):
     describes_events = "never"
     docs = DOCS
 
-    def set_defaults(self, obj: UntypedObject) -> None:
+    def set_defaults(self, obj: "RoleBindingLike") -> None:
         default_text(obj.roleRef, "apiGroup", ROLE.group)
         for subject in obj.subjects:
             if subject.kind in ("User", "Group"):
                 default_text(subject, "apiGroup", ROLE.group)
 
-    def validate(self, found: Findings, obj: UntypedObject) -> None:
+    def validate(self, found: Findings, obj: "RoleBindingLike") -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
         found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
@@ -70,11 +74,11 @@ class RoleBindingStrategy(Strategy[UntypedObject]):
             if is_account and not is_namespaced and not subject.namespace:
                 found.required(f"{path}.namespace")
 
-    def validate_update(self, found: Findings, new: UntypedObject, old: UntypedObject) -> None:
+    def validate_update(self, found: Findings, new: "RoleBindingLike", old: "RoleBindingLike") -> None:
         if new.roleRef != old.roleRef:
             found.invalid("roleRef", new.roleRef, "cannot change roleRef")
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: "RoleBindingLike", now_ns: int) -> list[str]:
         subjects = [
             ", ".join(_name(each) for each in obj.subjects if each.kind == kind) for kind in _SUBJECTS
         ]
@@ -85,7 +89,7 @@ class RoleBindingStrategy(Strategy[UntypedObject]):
             *subjects,
         ]
 
-    def describe(self, out: Description, obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: "RoleBindingLike", related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.line("Role:")
         out.field("Kind", obj.roleRef.kind, 1)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestra.base import large_json
 from orchestra.base.errors import Violation
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
@@ -81,7 +81,7 @@ class SecretStrategy(Strategy[core.Secret]):
     def row(self, obj: core.Secret, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.type, str(len(obj.data)), age(obj.metadata, now_ns)]
 
-    def describe(self, out: Description, obj: core.Secret, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: core.Secret, related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.line("")
         out.field("Type", obj.type)

@@ -7,7 +7,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import ENDPOINT_SLICE, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
@@ -174,7 +174,9 @@ class ServiceStrategy(Strategy[core.Service]):
         labels = f"kubernetes.io/service-name={obj.metadata.name}"
         return Related(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
 
-    def describe(self, out: Description, obj: core.Service, related: Sequence[UntypedObject]) -> None:
+    def describe(
+        self, out: Description, obj: core.Service, related: Sequence[discovery.EndpointSlice]
+    ) -> None:
         from orchestra.objects.printers.containers import int_or_string_text
 
         spec = obj.spec

@@ -1,11 +1,12 @@
 """StatefulSet: numbered pods that keep their names and their volumes."""
 
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
@@ -15,6 +16,9 @@ from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps, storage
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 DOCS = {
     "StatefulSet": {
@@ -175,7 +179,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def related(self, obj: apps.StatefulSet) -> Related:
         return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
-    def describe(self, out: Description, obj: apps.StatefulSet, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: apps.StatefulSet, related: "Sequence[core.Pod]") -> None:
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec

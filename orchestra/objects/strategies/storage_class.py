@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
@@ -91,7 +91,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
             age(obj.metadata, now_ns),
         ]
 
-    def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[ApiObject]) -> None:
         out.name(obj.metadata)
         out.field("IsDefaultClass", "Yes" if is_default(obj) else "No")
         out.annotations(obj.metadata.annotations)

@@ -5,13 +5,14 @@ correspond to Kubernetes' registry strategies, printers and describers.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar, cast
 
-from orchestra.objects.kinds import Kind, ObjectT, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.printers.ages import age
 
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
+    from orchestra.objects.kinds.families import WorkloadObject
     from orchestra.objects.printers.description import Description
     from orchestra.objects.validation.violations import Findings
     from orchestra.pb import core, meta
@@ -176,22 +177,25 @@ class Strategy(Generic[ObjectT]):
         describe_object(out, obj)
 
 
-class WorkloadStrategy(Strategy[ObjectT]):
+WorkloadT = TypeVar("WorkloadT", bound="WorkloadObject")
+
+
+class WorkloadStrategy(Strategy[WorkloadT]):
     """Kinds that create pods from spec.template and select them by spec.selector."""
 
-    def warnings(self, obj: UntypedObject) -> "Iterable[Violation]":
+    def warnings(self, obj: WorkloadT) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
 
         return template_warnings(obj.spec.template, "spec.template")
 
-    def pod_selector(self, obj: UntypedObject) -> str:
+    def pod_selector(self, obj: WorkloadT) -> str:
         from orchestra.objects.selectors import selector_from
 
-        return str(selector_from(obj.spec.selector))
+        # The strategy of ReplicationControllers, whose selector is a map, overrides this.
+        return str(selector_from(cast("meta.LabelSelector", obj.spec.selector)))
 
-    def pod_template(self, obj: UntypedObject) -> "core.PodTemplateSpec":
-        template: core.PodTemplateSpec = obj.spec.template
-        return template
+    def pod_template(self, obj: WorkloadT) -> "core.PodTemplateSpec":
+        return obj.spec.template
 
 
 def strategy_of(kind: Kind[ObjectT]) -> Strategy[ObjectT]:

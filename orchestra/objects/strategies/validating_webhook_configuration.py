@@ -1,16 +1,25 @@
 """ValidatingWebhookConfiguration: servers that are asked whether a write is allowed."""
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypeVar
+
 from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.admission import ADMISSION_DOCS
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
 from orchestra.objects.validation.field_checks import each
 from orchestra.objects.validation.violations import Findings
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike
+    from orchestra.pb import admissionregistration
 
-class WebhooksStrategy(Strategy[UntypedObject]):
+
+_ConfigurationT = TypeVar("_ConfigurationT", bound="WebhookConfigurationLike")
+
+
+class WebhooksStrategy(Strategy[_ConfigurationT]):
     """The rules that validating and mutating webhooks share."""
 
     update_needs_version = True
@@ -18,23 +27,24 @@ class WebhooksStrategy(Strategy[UntypedObject]):
     columns = ("NAME", "WEBHOOKS", "AGE")
     docs = ADMISSION_DOCS
 
-    def set_defaults(self, obj: UntypedObject) -> None:
+    def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
             webhooks.default_absent(hook, "failurePolicy", "Fail")
             default_number(hook, "timeoutSeconds", 10)
             webhooks.set_match_defaults(hook, hook.rules)
             webhooks.set_client_defaults(hook.clientConfig)
 
-    def validate(self, found: Findings, obj: UntypedObject) -> None:
+    def validate(self, found: Findings, obj: _ConfigurationT) -> None:
         seen = set[str]()
-        for path, hook in each("webhooks", obj.webhooks):
+        hooks: Sequence[WebhookLike] = obj.webhooks
+        for path, hook in each("webhooks", hooks):
             webhooks.validate_webhook(found, hook, path)
             if hook.name:
                 found.unique(f"{path}.name", hook.name, seen)
         webhooks.validate_expressions(found, obj)
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: _ConfigurationT, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.webhooks)), age(obj.metadata, now_ns)]
 
 
-STRATEGY = WebhooksStrategy()
+STRATEGY: "WebhooksStrategy[admissionregistration.ValidatingWebhookConfiguration]" = WebhooksStrategy()

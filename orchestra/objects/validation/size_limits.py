@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 
 
 class SizeLimit(NamedTuple):
@@ -89,7 +89,7 @@ _LIMITS: Final = {
 _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 
-def exceeded_size(new: UntypedObject, old: UntypedObject | None) -> SizeLimit | None:
+def exceeded_size(new: ApiObject, old: ApiObject | None) -> SizeLimit | None:
     """Returns a limit that a write exceeds, or None. An object already over a limit may keep its size."""
     over = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
     before = _sizes(old) if over and old is not None else Counter()

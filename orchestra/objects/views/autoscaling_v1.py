@@ -79,7 +79,7 @@ _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP[:4]
 _SAME_IN_STATUS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
 
-class AutoscalersView(View):
+class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscaler]):
     """An annotation that cannot be read is ignored, as in Kubernetes."""
 
     message = v1.HorizontalPodAutoscaler

@@ -27,7 +27,7 @@ _SERVED: Final = {stored: served for served, stored in _STORED.items()}
 _CHANGEABLE: Final = ("metadata", "series")
 
 
-class EventsView(View):
+class EventsView(View[core.Event, events.Event]):
     """An event that was written through this view only ever gets a longer series.
 
     The schema requires an eventTime, which events of the older form lack. Kubernetes serves null, and its

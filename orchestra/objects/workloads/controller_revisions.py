@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from orchestra.objects.codec import decode, served_json
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.pb import apps, core, meta
 
 # On a revision, this label holds the hash that its name ends with. On a pod, it says which revision the pod
@@ -60,7 +60,7 @@ def in_order(revisions: Iterable[apps.ControllerRevision]) -> list[apps.Controll
 
 
 def owned_revisions(
-    owner: UntypedObject, revisions: Iterable[apps.ControllerRevision]
+    owner: ApiObject, revisions: Iterable[apps.ControllerRevision]
 ) -> list[apps.ControllerRevision]:
     """The revisions that a workload controls, oldest first."""
     uid = owner.metadata.uid

@@ -1,10 +1,14 @@
 """The kinds whose objects make pods from a template."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.objects import kinds
+from orchestra.objects.kinds import Kind
 
-WORKLOADS: Final = (
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WorkloadOrCronJob
+
+WORKLOADS: "Final[tuple[Kind[WorkloadOrCronJob], ...]]" = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,
     kinds.DAEMON_SET,

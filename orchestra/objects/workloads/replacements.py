@@ -1,12 +1,15 @@
 """Tells how far a workload has come in replacing evicted pods, for drains, reboots and rebalancing."""
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from orchestra.objects.kinds import UntypedObject, name_of
+from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import is_healthy
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
 
 
 class Owner(NamedTuple):
@@ -18,7 +21,7 @@ class Owner(NamedTuple):
     uid: str
 
 
-def owner_of(pod: core.Pod) -> Owner | None:
+def owner_of(pod: ApiObject) -> Owner | None:
     """Returns the pod's controller, or None if it has none and so would not be replaced."""
     for each in pod.metadata.ownerReferences:
         if each.controller:
@@ -46,7 +49,7 @@ class Workload:
     `pods` may include the pods of other controllers, which are ignored.
     """
 
-    def __init__(self, owner: UntypedObject, pods: Iterable[core.Pod]) -> None:
+    def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
         self.owner = owner
         self.replicas: int = 0 if owner.metadata.HasField("deletionTimestamp") else owner.spec.replicas
         self.pods = [

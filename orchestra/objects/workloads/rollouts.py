@@ -1,13 +1,16 @@
 """How far a workload is from its spec, as its status tells."""
 
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, Kind
 from orchestra.objects.workloads.revisions import status_of
 from orchestra.pb import apps
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RevisionedObject, ScalableObject
+
 # The kinds that replace their pods when the template changes, and keep revisions.
-ROLLED_OUT: Final = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
+ROLLED_OUT: "Final[tuple[Kind[RevisionedObject], ...]]" = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
 
 
 class Progress(NamedTuple):
@@ -24,41 +27,38 @@ def keeps_pods(kind: Kind) -> bool:
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
-def progress_of(obj: UntypedObject) -> Progress:
+def progress_of(obj: "ScalableObject | apps.DaemonSet") -> Progress:
     """The progress of an object that keeps pods running."""
-    kind = kind_of(obj)
-    status = obj.status
-    if kind is DAEMON_SET:
-        available = status.numberAvailable
-        wanted = status.desiredNumberScheduled
-        replaced = not _rolls(obj) or status.updatedNumberScheduled >= wanted
+    if isinstance(obj, apps.DaemonSet):
+        available = obj.status.numberAvailable
+        wanted = obj.status.desiredNumberScheduled
+        replaced = not _rolls(obj) or obj.status.updatedNumberScheduled >= wanted
     else:
-        available = status.availableReplicas
+        available = obj.status.availableReplicas
         wanted = obj.spec.replicas
         replaced = True
-    if kind is DEPLOYMENT:
-        available = min(available, status.updatedReplicas)
-        replaced = status.replicas == status.updatedReplicas
-    elif kind is STATEFUL_SET:
-        replaced = status.replicas <= wanted and (not _rolls(obj) or _stateful_set_status(obj)[1])
-    observed = status.observedGeneration >= obj.metadata.generation
+    if isinstance(obj, apps.Deployment):
+        available = min(available, obj.status.updatedReplicas)
+        replaced = obj.status.replicas == obj.status.updatedReplicas
+    elif isinstance(obj, apps.StatefulSet):
+        replaced = obj.status.replicas <= wanted and (not _rolls(obj) or _stateful_set_status(obj)[1])
+    observed = obj.status.observedGeneration >= obj.metadata.generation
     return Progress(available, wanted, observed and replaced and available >= wanted)
 
 
-def rollout_status(obj: UntypedObject) -> tuple[str, bool]:
+def rollout_status(obj: "RevisionedObject") -> tuple[str, bool]:
     """The state of a rollout as kubectl prints it, and whether the rollout is done.
 
     Raises: ValueError when it will not end by itself.
     """
-    kind = kind_of(obj)
-    if kind is DEPLOYMENT:
+    if isinstance(obj, apps.Deployment):
         return status_of(obj)
     if not _rolls(obj):
         raise ValueError(
             "rollout status is only available for RollingUpdate strategy type: "
             "with OnDelete a pod is updated when you delete it"
         )
-    return _daemon_set_status(obj) if kind is DAEMON_SET else _stateful_set_status(obj)
+    return _daemon_set_status(obj) if isinstance(obj, apps.DaemonSet) else _stateful_set_status(obj)
 
 
 def _rolls(obj: apps.DaemonSet | apps.StatefulSet) -> bool:

@@ -2,11 +2,13 @@
 
 import json
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
 
 _NOTHING: Final[dict[str, Any]] = {}
 
@@ -19,7 +21,7 @@ def asks_for_none(manifest: Any) -> bool:
     return False
 
 
-def settle_update(new: UntypedObject, old: UntypedObject) -> None:
+def settle_update(new: "ScalableObject", old: "ScalableObject") -> None:
     """Ends the sleep of a workload, in place, if an update gives it replicas, none, or a new template.
 
     A new template runs at once, so that its rollout shows whether it works. `rollout undo` also replaces
@@ -33,7 +35,7 @@ def settle_update(new: UntypedObject, old: UntypedObject) -> None:
         annotations.pop(ASLEEP, None)
 
 
-def _applies_none(new: UntypedObject, old: UntypedObject) -> bool:
+def _applies_none(new: "ScalableObject", old: "ScalableObject") -> bool:
     text = new.metadata.annotations.get(LAST_APPLIED, "")
     if text != old.metadata.annotations.get(LAST_APPLIED, ""):
         with suppress(ValueError, RecursionError):

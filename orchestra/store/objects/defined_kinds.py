@@ -22,7 +22,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
@@ -34,6 +34,7 @@ from orchestra.store.objects.lists.lister import newest_revision
 
 if TYPE_CHECKING:
     from orchestra.objects.custom import Definition
+    from orchestra.pb import apiextensions
 
 log = get_logger("definitions")
 
@@ -100,7 +101,7 @@ class DefinedKinds:
             if known.is_deleted and request.operation is CREATE:
                 raise request.forbidden("create not allowed while custom resource definition is terminating")
 
-    def kind_of(self, definition: UntypedObject) -> Kind | None:
+    def kind_of(self, definition: "apiextensions.CustomResourceDefinition") -> Kind | None:
         """The kind that a definition has established, None if it has none."""
         found = self._known.get(_PREFIX + definition.metadata.name.encode(), Known(0)).definition
         return found.kind if found is not None and found.uid == definition.metadata.uid else None

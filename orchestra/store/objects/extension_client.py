@@ -11,14 +11,17 @@ from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from enum import Enum, auto
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.aggregation import GROUP_HEADER, USER_HEADER
-from orchestra.objects.kinds import UntypedObject
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ServiceReference, WebhookClientConfig
+    from orchestra.pb import apiregistration
 
 T = TypeVar("T")
 Headers = Sequence[tuple[str, str]]
@@ -146,7 +149,7 @@ class Remote:
         self.transport: Transport | None = None
 
     async def post(
-        self, config: UntypedObject, body: bytes, *, seconds: float, limit: int = ANSWER_BYTES_MAX
+        self, config: "WebhookClientConfig", body: bytes, *, seconds: float, limit: int = ANSWER_BYTES_MAX
     ) -> bytes:
         """Sends JSON to a webhook, and returns the body of a successful response.
 
@@ -194,20 +197,23 @@ class Remote:
         return self.transport
 
 
-def aggregated_server(service: UntypedObject) -> Server:
+def aggregated_server(service: "apiregistration.APIService") -> Server:
     """Returns the server that an APIService names."""
     server = service_server(service.spec.service, service.spec.caBundle)
     return server._replace(skips_verification=service.spec.insecureSkipTLSVerify, is_aggregated=True)
 
 
-def service_server(reference: UntypedObject, ca_bundle: bytes) -> Server:
+def service_server(
+    reference: "ServiceReference",
+    ca_bundle: bytes,
+) -> Server:
     """Returns the server behind a ServiceReference."""
     namespace = reference.namespace
     name = reference.name
     return Server(f"{name}.{namespace}.svc", reference.port or 443, (namespace, name), ca_bundle)
 
 
-def webhook_server(config: UntypedObject) -> tuple[Server, str]:
+def webhook_server(config: "WebhookClientConfig") -> tuple[Server, str]:
     """Returns the server and the path that a WebhookClientConfig names. Raises: RemoteError."""
     if config.HasField("service"):
         return service_server(config.service, config.caBundle), quote(config.service.path or "/", _IN_PATHS)

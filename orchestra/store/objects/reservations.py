@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from orchestra.base.errors import Invalid
 from orchestra.base.records import record
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.encoding import stored
 
@@ -73,7 +73,7 @@ class Claims:
 NO_CLAIMS = Claims()
 
 
-def rewriting(obj: UntypedObject) -> Claim:
+def rewriting(obj: ApiObject) -> Claim:
     """Returns a claim that stores a changed private copy of another object.
 
     The write fails if that object has changed since it was read.
@@ -82,10 +82,10 @@ def rewriting(obj: UntypedObject) -> Claim:
     return Claim(_key(obj), stored(obj), revision=revision)
 
 
-def unchanged(obj: UntypedObject) -> Compare:
+def unchanged(obj: ApiObject) -> Compare:
     """Returns a comparison that holds as long as the object has not changed since it was read."""
     return Compare(_key(obj), Target.MOD, Result.EQUAL, int(obj.metadata.resourceVersion))
 
 
-def _key(obj: UntypedObject) -> bytes:
+def _key(obj: ApiObject) -> bytes:
     return kind_of(obj).key(obj.metadata.namespace, obj.metadata.name).encode()

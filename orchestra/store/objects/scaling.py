@@ -5,7 +5,7 @@ from typing import Any, Final
 from orchestra.base.errors import BadRequest, InternalError, NotFound, PreconditionFailed, Violation, invalid
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
@@ -21,7 +21,7 @@ def check_scalable(kind: Kind | Resource, name: str) -> None:
         raise NotFound(f'{kind.resource} have no subresource "scale"', kind=kind.resource, name=name)
 
 
-def shown_scale(obj: UntypedObject, form: Any) -> autoscaling.Scale:
+def shown_scale(obj: ApiObject, form: Any) -> autoscaling.Scale:
     """The scale that a get returns. Raises: InternalError for a custom object without replicas."""
     scale = scale_of(obj, form)
     if scale.spec.replicas == _UNSET:
@@ -29,7 +29,7 @@ def shown_scale(obj: UntypedObject, form: Any) -> autoscaling.Scale:
     return scale
 
 
-def scale_of(obj: UntypedObject, form: Any = None) -> autoscaling.Scale:
+def scale_of(obj: Any, form: Any = None) -> autoscaling.Scale:
     """The object's scale."""
     scale = autoscaling.Scale()
     metadata = obj.metadata
@@ -47,9 +47,7 @@ def scale_of(obj: UntypedObject, form: Any = None) -> autoscaling.Scale:
     return scale
 
 
-def scaled(
-    old: UntypedObject, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None
-) -> UntypedObject:
+def scaled(old: Any, scale: autoscaling.Scale, current_replicas: int | None, form: Any = None) -> Any:
     """A copy of `old` with the scale's replicas, and with its resourceVersion and uid as preconditions.
 
     Raises: PreconditionFailed when `current_replicas` is not what the object has; Invalid.

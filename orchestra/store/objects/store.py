@@ -3,7 +3,7 @@
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, InternalError
@@ -33,6 +33,9 @@ from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.verbs.pods import PodWriter
 from orchestra.store.objects.watches.object_watch import ObjectWatch
 from orchestra.store.objects.watches.watch_cache import Feeds
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 
 class ObjectStore(PodWriter):
@@ -146,7 +149,10 @@ class ObjectStore(PodWriter):
         It may call the definition's conversion webhook. An object that needs no change is not copied.
         Raises: InternalError if a conversion fails.
         """
-        return objects if form.stored.is_built_in else await self._custom.converter.served(objects, form)
+        if form.stored.is_built_in:
+            return objects
+        custom_objects = cast("Sequence[custom.CustomObject]", objects)
+        return cast("Sequence[ObjectT]", await self._custom.converter.served(custom_objects, form))
 
     async def converted_after_write(
         self, objects: Sequence[ObjectT], form: Resource, warn: Callable[[str], None]

@@ -15,7 +15,7 @@ from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_chunks import Chunk, Mark
 from orchestra.control.agents.delivery.shared_table import ALL_PODS
 from orchestra.objects.envelopes import envelope
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
@@ -40,14 +40,12 @@ _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
 _SECOND: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
 
 
-def object_key(obj: UntypedObject) -> Hashable:
+def object_key(obj: ApiObject) -> Hashable:
     """Returns an order's key by uid, so that a recreated object does not replace the old one's removal."""
     return kind_of(obj).number, obj.metadata.uid
 
 
-def order(
-    obj: UntypedObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False
-) -> bytes:
+def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False) -> bytes:
     """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid.
 
     With `deterministic`, all masters make the same bytes.

@@ -6,10 +6,10 @@ from collections.abc import Callable, Hashable, Iterable
 from orchestra.control.agents.delivery.outbox import object_key, order
 from orchestra.control.agents.feeds.trust_bundles import TrustBundles
 from orchestra.control.agents.sessions import Sessions
-from orchestra.objects.kinds import CONFIG_MAP, SECRET, UntypedObject, kind_of
+from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.trust_bundles import config_name, projected_bundles
-from orchestra.pb import core
+from orchestra.pb import certificates, core
 from orchestra.store.informer import Informer, Informers
 
 # The singular name of the kind, the namespace and the name.
@@ -86,19 +86,21 @@ class ConfigFeed:
             del self._users[config]
             self._projections.pop(config, None)
 
-    def _get(self, config: _Config) -> UntypedObject | None:
+    def _get(self, config: _Config) -> ApiObject | None:
         kind, namespace, name = config
         if (wanted := self._projections.get(config)) is not None:
             return self._bundles.config_of(namespace, wanted)
         return self._stored[kind].get(namespace, name)
 
-    def _stored_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _stored_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         obj = new or old
         assert obj is not None
         users = self._users.get((kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ())
         self._send(users, lambda: obj, removed=new is None)
 
-    def _bundle_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _bundle_changed(
+        self, old: certificates.ClusterTrustBundle | None, new: certificates.ClusterTrustBundle | None
+    ) -> None:
         bundle = new or old
         assert bundle is not None
         self._bundles.changed()
@@ -109,7 +111,7 @@ class ConfigFeed:
     def _send_config(self, nodes: Iterable[str], config: _Config, *, removed: bool = False) -> None:
         self._send(nodes, lambda: self._get(config), removed=removed)
 
-    def _send(self, nodes: Iterable[str], get: Callable[[], UntypedObject | None], *, removed: bool) -> None:
+    def _send(self, nodes: Iterable[str], get: Callable[[], ApiObject | None], *, removed: bool) -> None:
         """Queues the object that `get` returns, if one of the nodes is connected and the object exists."""
         sessions = [session for node in nodes if (session := self._sessions.get(node)) is not None]
         if sessions and (obj := get()) is not None:

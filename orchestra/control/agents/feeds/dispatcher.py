@@ -27,24 +27,26 @@ from orchestra.objects.kinds import (
     POD,
     REPLICA_SET,
     SERVICE,
-    UntypedObject,
+    ApiObject,
+    ObjectT,
     kind_of,
 )
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, wakes
+from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_NODE, Informer, Informers
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
 _BY_STOPPING: Final = "stopping"
 
 
-def _stopping(endpoints: UntypedObject) -> Iterable[str]:
+def _stopping(endpoints: discovery.EndpointSlice) -> Iterable[str]:
     return sorted(stopping_uids(endpoints))
 
 
-def _owner(obj: UntypedObject, owners: Informer) -> UntypedObject | None:
+def _owner(obj: ApiObject, owners: Informer[ObjectT]) -> ObjectT | None:
     """Returns an object's controller, if it is among `owners` and is not being deleted."""
     reference = controller_of(obj.metadata)
     if reference is None:
@@ -78,7 +80,7 @@ class Feed:
         self._rounds = rounds
         self._unsubscribe: list[Callable[[], None]] = []
         # By uid: the pods that are being deleted, until this master leads. It is None from then on.
-        self._found_stopping: dict[str, UntypedObject] | None = {}
+        self._found_stopping: dict[str, core.Pod] | None = {}
 
     def start(self) -> None:
         """Subscribes to the informers; objects that exist count as new."""
@@ -139,7 +141,7 @@ class Feed:
             snapshot[object_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
 
-    def _pod_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         before = old.spec.nodeName if old is not None else ""
         after = new.spec.nodeName if new is not None else ""
         if not before and not after:
@@ -152,7 +154,7 @@ class Feed:
             self._volumes.spec_changed(old, new)
             self._configs.spec_changed(old, new)
         is_wanted = not is_held and self._sessions.get(after) is not None
-        if new is not None and is_wanted and (has_new_spec or _concerns_agent(old, new)):
+        if new is not None and is_wanted and (has_new_spec or old is None or _concerns_agent(old, new)):
             self._send_pod(after, new)
         if new is None:
             assert old is not None
@@ -160,7 +162,7 @@ class Feed:
         elif new.metadata.HasField("deletionTimestamp") and after:
             self._pod_stopping(new, is_first_sight=old is None)
 
-    def _pod_stopping(self, pod: UntypedObject, *, is_first_sight: bool) -> None:
+    def _pod_stopping(self, pod: core.Pod, *, is_first_sight: bool) -> None:
         """Tells the report writer and the DrainNotifier that a pod is being deleted.
 
         `is_first_sight` means that the pod was already being deleted when this master began to lead.
@@ -174,7 +176,7 @@ class Feed:
             session.pod_reports.pod_stopping(pod)
         self._draining.pod_stopping(pod, until_deadline=is_first_sight, slice_due=slice_due)
 
-    def _pod_gone(self, pod: UntypedObject) -> None:
+    def _pod_gone(self, pod: core.Pod) -> None:
         if self._found_stopping:
             self._found_stopping.pop(pod.metadata.uid, None)
         self._draining.drains.pod_gone(pod.metadata.uid)
@@ -182,7 +184,7 @@ class Feed:
         if session is not None:
             session.pod_reports.pod_gone(pod.metadata.uid)
 
-    def _is_slice_due(self, pod: UntypedObject) -> bool:
+    def _is_slice_due(self, pod: core.Pod) -> bool:
         """Whether a slice has yet to list the pod as terminating, and may list it as ready before that.
 
         So it is when the pod is ready, a Service selects it, and no known slice lists it as terminating.
@@ -194,7 +196,7 @@ class Feed:
             return False
         return bool(self._selections.of(pod))
 
-    def _send_pod(self, node: str, pod: UntypedObject, *, removed: bool = False) -> None:
+    def _send_pod(self, node: str, pod: core.Pod, *, removed: bool = False) -> None:
         session = self._sessions.get(node)
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
@@ -203,7 +205,7 @@ class Feed:
                 object_key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
             )
 
-    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         # A pod has variables for the Services of its namespace, and for that of the masters.
         service = new or old
         assert service is not None
@@ -211,7 +213,9 @@ class Feed:
         name = service.metadata.name
         self._share(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
 
-    def _slice_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _slice_changed(
+        self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
+    ) -> None:
         changed = new or old
         assert changed is not None
         service = next(iter(service_of(changed)), "")
@@ -233,7 +237,7 @@ class Feed:
         pods = (self.pods.get(target.namespace, target.name) for target in targets)
         return {pod.metadata.uid for pod in pods if pod is not None and self._is_replaced_at_once(pod)}
 
-    def _is_replaced_at_once(self, pod: UntypedObject) -> bool:
+    def _is_replaced_at_once(self, pod: core.Pod) -> bool:
         """Whether another pod takes a deleted pod's place, without waiting for it to end."""
         replica_set = _owner(pod, self._replica_sets)
         if replica_set is None:
@@ -244,9 +248,7 @@ class Feed:
         # In a rolling update, the replacement belongs to another ReplicaSet.
         return bool(deployment.spec.replicas)
 
-    def _share(
-        self, old: UntypedObject | None, new: UntypedObject | None, precedes: str | None = None
-    ) -> None:
+    def _share(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
         """Passes a change on to every agent. It goes by name, because agents keep these objects by name."""
         obj = new or old
         assert obj is not None
@@ -257,7 +259,7 @@ class Feed:
             self._rounds.put(key, order(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes)
 
 
-def _concerns_agent(old: UntypedObject, new: UntypedObject) -> bool:
+def _concerns_agent(old: core.Pod, new: core.Pod) -> bool:
     """Whether, with the same spec, more has changed than the status that the agent itself reported.
 
     When the master marks a pod's status as doubtful, the agent has to report it again.

@@ -9,8 +9,8 @@ from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.agents.feeds.drains import Drains
 from orchestra.control.agents.sessions import Sessions
-from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 
 # How many pods are announced in one turn of the loop.
 _AT_ONCE: Final = 128
@@ -64,7 +64,7 @@ class DrainNotifier:
             if session is not None:
                 session.outbox.send(agent.MasterMessage(drained=agent.Drained(uid=uid)))
 
-    def pod_stopping(self, pod: UntypedObject, *, until_deadline: bool, slice_due: bool) -> None:
+    def pod_stopping(self, pod: core.Pod, *, until_deadline: bool, slice_due: bool) -> None:
         """Begins the drain of a pod that is being deleted. `Drains.pod_stopping` explains the flags."""
         now_ns = self._clock.monotonic_ns()
         delay_ns = self._delay_ms() * NS_PER_MS

@@ -10,12 +10,12 @@ from orchestra.base.versions import release_in
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS
 from orchestra.control.agents.sessions import Sessions
-from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_addresses
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
+from orchestra.pb import core, networking
 from orchestra.store.informer import Informers
 
 _CLUSTER: Final = "cluster network"
@@ -91,7 +91,7 @@ class NetworkFeed:
             session.why_no_cidrs = why
             session.outbox.push(_key(name), _entry(_network_of(node, why)))
 
-    def _cidr_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _cidr_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         if (default := self._cidrs.get("", KUBERNETES)) is not None:
             ranges = ranges_of(default)
             network = agent.ClusterNetwork(

@@ -17,10 +17,10 @@ from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.framework.contract import Key, key_of
-from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD, UntypedObject
+from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
+from orchestra.pb import core, networking
 from orchestra.store.informer import BY_NODE, Informers, latest
 
 if TYPE_CHECKING:
@@ -131,7 +131,9 @@ class PolicyFeed:
             return False
         return old is None or not old.spec.nodeName or old.metadata.labels != new.metadata.labels
 
-    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _policy_changed(
+        self, old: networking.NetworkPolicy | None, new: networking.NetworkPolicy | None
+    ) -> None:
         if self._needs is None:
             self._begin()
         self._changed_policies[key_of(latest(old, new))] = None
@@ -232,7 +234,7 @@ class PolicyFeed:
 
         masters = api_servers(self._endpoints.get(*API_SERVICE))
 
-        def compile_one(policy: UntypedObject) -> Compiled:
+        def compile_one(policy: networking.NetworkPolicy) -> Compiled:
             return compile_policy(with_api_rules(policy, masters))
 
         policies, self._changed_policies = self._changed_policies, {}

@@ -6,11 +6,11 @@ from typing import Final
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, STORAGE_CLASS, UntypedObject
+from orchestra.objects.kinds import NODE, STORAGE_CLASS
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.pb import core, storage
+from orchestra.store.informer import Informers, latest
 from orchestra.store.storage_capacity import Space
 
 _KEY: Final = "node-resources"
@@ -66,13 +66,13 @@ class ResourceFeed:
             # The agent has to know of a resource before it gets a pod that asks for it.
             session.outbox.push_ahead(_KEY, self._order(session.node))
 
-    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            self.space.forget(old.metadata.name)
+            self.space.forget(latest(old, new).metadata.name)
         elif _extended(old) != _extended(new):
             self._send(self._sessions.get(new.metadata.name))
 
-    def _class_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

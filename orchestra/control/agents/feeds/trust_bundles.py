@@ -3,11 +3,11 @@
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE, UntypedObject
+from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE
 from orchestra.objects.pods import trust_bundles
 from orchestra.objects.pods.trust_bundles import certificates_in, config_name
 from orchestra.objects.selectors import selector_from
-from orchestra.pb import core, meta
+from orchestra.pb import certificates, core, meta
 from orchestra.store.informer import Informers
 
 _BY_SIGNER: Final = "signer"
@@ -51,7 +51,7 @@ class TrustBundles:
             return {trust_bundles.PROBLEM: "the certificates are more than 1 MiB: select fewer bundles"}
         return {trust_bundles.CERTIFICATES: "".join(sorted(blocks))} if blocks else {}
 
-    def _chosen(self, wanted: core.ClusterTrustBundleProjection) -> list[UntypedObject]:
+    def _chosen(self, wanted: core.ClusterTrustBundleProjection) -> list[certificates.ClusterTrustBundle]:
         if wanted.name:
             return list(filter(None, [self.informer.get("", wanted.name)]))
         selector = selector_from(wanted.labelSelector if wanted.HasField("labelSelector") else None)

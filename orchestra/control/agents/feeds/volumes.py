@@ -5,10 +5,10 @@ from collections.abc import Callable, Hashable
 
 from orchestra.control.agents.delivery.outbox import order
 from orchestra.control.agents.sessions import Sessions
-from orchestra.objects.kinds import PERSISTENT_VOLUME, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.volumes import holders
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.store.informer import Informers
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -32,28 +32,34 @@ class VolumeFeed:
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
         """The orders for a newly connected agent."""
-        found = self._caches.volumes.by_index(_BY_HOLDER, node)
+        found: list[ApiObject] = [*self._caches.volumes.by_index(_BY_HOLDER, node)]
         for key in self._claims.get(node, ()):
             found += self._behind(key)
         return {_key(obj): order(obj) for obj in found}
 
-    def _behind(self, key: str) -> list[UntypedObject]:
+    def _behind(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
         claim = self._caches.claim(key)
         return [*self._caches.volumes_for(key), *([] if claim is None else [claim])]
 
-    def _audience(self, obj: UntypedObject | None) -> set[str]:
+    def _audience(self, obj: storage.PersistentVolume | storage.PersistentVolumeClaim | None) -> set[str]:
         if obj is None:
             return set()
-        is_volume = kind_of(obj) is PERSISTENT_VOLUME
-        pods = self._caches.pods_with(reservation_key(obj) if is_volume else claim_key(obj))
-        return {pod.spec.nodeName for pod in pods}.union(holders(obj) if is_volume else ())
+        if isinstance(obj, storage.PersistentVolumeClaim):
+            return {pod.spec.nodeName for pod in self._caches.pods_with(claim_key(obj))}
+        return {pod.spec.nodeName for pod in self._caches.pods_with(reservation_key(obj))}.union(holders(obj))
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(
+        self,
+        old: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
+        new: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
+    ) -> None:
         audience = self._audience(new)
-        for node in sorted(self._audience(old) - audience):
-            self._send(node, old, removed=True)
-        for node in sorted(audience):
-            self._send(node, new, removed=False)
+        if old is not None:
+            for node in sorted(self._audience(old) - audience):
+                self._send(node, old, removed=True)
+        if new is not None:
+            for node in sorted(audience):
+                self._send(node, new, removed=False)
 
     def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """Sends a node the claims and volumes of a pod, or removes those that it needs no more."""
@@ -69,7 +75,7 @@ class VolumeFeed:
             for obj in self._behind(key):
                 self._send(node, obj, removed=node not in self._audience(obj))
 
-    def _send(self, node: str, obj: UntypedObject, *, removed: bool) -> None:
+    def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
         if (session := self._sessions.get(node)) is not None:
             session.outbox.push(_key(obj), order(obj, removed=removed))
 
@@ -81,6 +87,6 @@ def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
     return {(pod.spec.nodeName, key) for key in claim_keys(pod)}
 
 
-def _key(obj: UntypedObject) -> Hashable:
+def _key(obj: ApiObject) -> Hashable:
     """Returns the key of an object's order. It goes by name, because agents keep the objects by name."""
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

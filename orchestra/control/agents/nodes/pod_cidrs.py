@@ -13,15 +13,15 @@ from typing import Final
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.node_ranges import TakenRanges, doubled, node_prefix
 from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, joined, ranges_of, split
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
 from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
-from orchestra.store.informer import Informers
+from orchestra.pb import core, networking
+from orchestra.store.informer import Informers, latest
 from orchestra.store.mvcc.model import Put
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import EXEMPT, writing_as
@@ -70,8 +70,8 @@ class NodeRanges:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        name = (old if new is None else new).metadata.name
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        name = latest(old, new).metadata.name
         was_old = name in self._old_agents
         self._old_agents.discard(name)
         if new is not None and _has_old_agent(new):
@@ -186,7 +186,7 @@ class NodeRanges:
     async def _widen(self, cluster: Network, wider: Network) -> str:
         """Replaces a pod range by a wider one and returns "", or returns what is in the way."""
 
-        def replace(live: UntypedObject) -> None:
+        def replace(live: networking.ServiceCIDR) -> None:
             blocks = (wider if each == cluster else each for each in ranges_of(live).pods)
             live.metadata.annotations[POD_CIDRS] = joined(blocks)
 

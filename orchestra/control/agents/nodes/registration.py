@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds import NODE
 from orchestra.objects.names import dns_subdomain, is_restricted_node_label, own_node_label
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
@@ -85,7 +85,7 @@ def node_of(register: agent.Register) -> core.Node:
     return node
 
 
-def _note_resources(node: UntypedObject, register: agent.Register) -> bool:
+def _note_resources(node: core.Node, register: agent.Register) -> bool:
     """Records which extended resources the agent declares. Returns whether that has changed."""
     declared = ",".join(sorted(filter(is_extended, register.capacity)))
     annotations = node.metadata.annotations
@@ -95,7 +95,7 @@ def _note_resources(node: UntypedObject, register: agent.Register) -> bool:
     return bool(before != declared)
 
 
-def update_node(node: UntypedObject, register: agent.Register) -> bool:
+def update_node(node: core.Node, register: agent.Register) -> bool:
     """Sets the agent's labels on the Node, and keeps those that others set. Whether anything changed."""
     wanted = dict(register.labels)
     wanted[LABEL_HOSTNAME] = register.name
@@ -122,7 +122,7 @@ def update_node(node: UntypedObject, register: agent.Register) -> bool:
     return True
 
 
-def update_node_status(node: UntypedObject, register: agent.Register) -> bool:
+def update_node_status(node: core.Node, register: agent.Register) -> bool:
     """Sets addresses, capacity, system information, features and conditions. Whether anything changed.
 
     Extended resources that somebody else has written stay.
@@ -152,7 +152,7 @@ def update_node_status(node: UntypedObject, register: agent.Register) -> bool:
     return bool(status != before)
 
 
-def _update_images(node: UntypedObject, report: agent.ImageReport) -> bool:
+def _update_images(node: core.Node, report: agent.ImageReport) -> bool:
     images = largest_images(report.largest)
     if list(node.status.images) == images:
         return False
@@ -161,7 +161,7 @@ def _update_images(node: UntypedObject, report: agent.ImageReport) -> bool:
     return True
 
 
-def update_conditions(node: UntypedObject, reported: Iterable[core.NodeCondition]) -> bool:
+def update_conditions(node: core.Node, reported: Iterable[core.NodeCondition]) -> bool:
     """Merges the conditions that an agent reports. Whether anything but a time changed."""
     known = {condition.type: condition for condition in node.status.conditions}
     changed = False
@@ -182,7 +182,7 @@ def update_conditions(node: UntypedObject, reported: Iterable[core.NodeCondition
     return changed
 
 
-def update_report(node: UntypedObject, report: agent.NodeReport) -> bool:
+def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     """Merges a NodeReport into the Node's status. Whether anything changed."""
     changed = update_conditions(node, report.conditions)
     if report.HasField("images"):
@@ -217,7 +217,7 @@ def refused_message(
     return agent.MasterMessage(refused=refused)
 
 
-def is_written(node: UntypedObject | None, register: agent.Register) -> bool:
+def is_written(node: core.Node | None, register: agent.Register) -> bool:
     """Whether a Node already has all that its agent says, so that `write_node` would change nothing."""
     if node is None:
         return False
@@ -233,7 +233,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
     """
     name = register.name
 
-    async def update(change: Callable[[UntypedObject, agent.Register], bool], subresource: str = "") -> None:
+    async def update(change: Callable[[core.Node, agent.Register], bool], subresource: str = "") -> None:
         try:
             await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, POD, SERVICE, UntypedObject, kind_for
+from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject, kind_for
 from orchestra.objects.traffic.drops import DROPPED, with_name
 from orchestra.objects.traffic.peers import End
 from orchestra.pb import agent_v1_pb2 as agent
@@ -33,7 +33,7 @@ def record_events(
         involved = event.involvedObject
         kind = kind_for(involved.apiVersion or "v1", involved.kind)
         if kind is POD and is_own_pod(involved.namespace, involved.name):
-            subject: UntypedObject = core.Pod()
+            subject: ApiObject = core.Pod()
             subject.metadata.namespace = involved.namespace
         elif kind is NODE and involved.name == node:
             subject = core.Node()

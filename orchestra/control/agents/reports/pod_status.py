@@ -3,7 +3,6 @@
 from typing import Final
 
 from orchestra.objects.copying import copy_field, copy_of
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.pb import core, meta
@@ -15,7 +14,7 @@ _PASSING_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
 
 
 def merged_status(
-    pod: UntypedObject, reported: core.PodStatus, node: str, now: meta.Time
+    pod: core.Pod, reported: core.PodStatus, node: str, now: meta.Time
 ) -> core.PodStatus | None:
     """Returns the pod's status after a report, or None if the report changes nothing.
 

@@ -21,7 +21,7 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.control.agents.reports.pod_status import merged_status
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored, proxy_name
 from orchestra.objects.times import time_from_ns
@@ -97,7 +97,7 @@ class PodReportWriter:
         if self.on_work is not None:
             self.on_work()
 
-    def pod_stopping(self, pod: UntypedObject) -> None:
+    def pod_stopping(self, pod: core.Pod) -> None:
         """A pod got its deletionTimestamp. If it has already stopped by itself, it is removed here."""
         metadata = pod.metadata
         if metadata.uid in self._finished:
@@ -216,7 +216,7 @@ class PodReportWriter:
         names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
         return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
 
-    def _may_remove(self, pod: UntypedObject, uid: str) -> bool:
+    def _may_remove(self, pod: core.Pod, uid: str) -> bool:
         """Whether the pod is this node's, and is being deleted or mirrors a static pod."""
         metadata = pod.metadata
         is_own = metadata.uid == uid and pod.spec.nodeName == self._node
@@ -224,7 +224,7 @@ class PodReportWriter:
 
     async def _write_mirror(self, report: agent.PodReport) -> None:
         """Makes a static pod's mirror match the manifest on the node, which decides over the API."""
-        found: UntypedObject | None = None
+        found: core.Pod | None = None
         with contextlib.suppress(NotFound):
             found = await self._objects.get(POD, report.namespace, report.name)
         wanted = mirror_of(report.manifest)
@@ -248,7 +248,7 @@ class PodReportWriter:
         mirror_report.uid = found.metadata.uid
         await self._write_status(mirror_report)
 
-    def _check_mirror(self, mirror: UntypedObject, report: agent.PodReport) -> None:
+    def _check_mirror(self, mirror: core.Pod, report: agent.PodReport) -> None:
         """Without this, a node could start pods elsewhere, and have any Secret or volume sent to it.
 
         Raises: Forbidden.

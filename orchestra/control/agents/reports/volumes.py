@@ -91,7 +91,7 @@ class VolumeReportWriter:
         if not is_taken:
             log.debug("report ignored: not the node's volume", node=self._node, volume=report.name)
             return
-        if report.failure:
+        if report.failure and volume is not None:
             self._recorder.record(volume, "Warning", "VolumeFailed", report.failure, host=self._node)
         self._waiting[report.name] = report
         self._wake.set()

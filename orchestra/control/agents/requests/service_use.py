@@ -7,21 +7,23 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.workloads.scale_to_zero import is_waiting
+from orchestra.pb import discovery
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.informer import Informer
+from orchestra.store.informer import Informer, latest
 
 
-async def use_service(use: ServiceUse, slices: Informer, service: str) -> AsyncGenerator[bytes, None]:
+async def use_service(
+    use: ServiceUse, slices: Informer[discovery.EndpointSlice], service: str
+) -> AsyncGenerator[bytes, None]:
     """Wakes the pods of NAMESPACE/NAME, and yields `opened` once one is ready or none is to be expected.
 
     They stay awake until the caller goes. Raises: Unavailable when this master stops leading.
     """
     changed = asyncio.Event()
 
-    def slice_changed(old: UntypedObject, new: UntypedObject) -> None:
-        if service in service_of(old if new is None else new):
+    def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
+        if service in service_of(latest(old, new)):
             changed.set()
 
     with use.using(service):

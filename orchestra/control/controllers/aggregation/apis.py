@@ -12,9 +12,9 @@ from orchestra.control.controllers.aggregation.client import OBJECTS_MAX, Client
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import is_aggregated, is_available, why_unavailable
-from orchestra.objects.kinds import API_SERVICE, UntypedObject
-from orchestra.pb import meta
-from orchestra.store.informer import Handler
+from orchestra.objects.kinds import API_SERVICE
+from orchestra.pb import apiregistration, meta
+from orchestra.store.informer import Handler, latest
 from orchestra.store.objects.extension_client import aggregated_server, routine
 
 log = get_logger("controllers.aggregation")
@@ -56,15 +56,17 @@ class AggregatedApis:
         self._versions: set[str] = set()
         self.services.subscribe(self._service_changed)
 
-    def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        spec = (old if new is None else new).spec
+    def _service_changed(
+        self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
+    ) -> None:
+        spec = latest(old, new).spec
         if new is not None and is_aggregated(new):
             self._versions.add(f"{spec.group}/{spec.version}")
         else:
             self._versions.discard(f"{spec.group}/{spec.version}")
         self._changed.set()
 
-    async def discover(self, api: UntypedObject) -> Sequence[RemoteKind]:
+    async def discover(self, api: apiregistration.APIService) -> Sequence[RemoteKind]:
         """Asks a server for its kinds, and remembers them. Raises: ApiError."""
         kinds = await self.client.kinds(api)
         if self._kinds.get(api.metadata.name) != kinds:
@@ -72,7 +74,7 @@ class AggregatedApis:
             self._changed.set()
         return kinds
 
-    async def _kinds_of(self, api: UntypedObject) -> Sequence[RemoteKind]:
+    async def _kinds_of(self, api: apiregistration.APIService) -> Sequence[RemoteKind]:
         if not is_available(api):
             raise Unavailable(why_unavailable(api))
         known = self._kinds.get(api.metadata.name)
@@ -80,7 +82,7 @@ class AggregatedApis:
             return known
         return await self.discover(api)
 
-    def _aggregated(self) -> list[UntypedObject]:
+    def _aggregated(self) -> list[apiregistration.APIService]:
         """Returns the APIServices that lead to other servers, the preferred version of a group first."""
         found = filter(is_aggregated, self.services.list())
         return sorted(found, key=lambda each: (-each.spec.versionPriority, each.metadata.name))

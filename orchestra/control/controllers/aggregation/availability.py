@@ -20,9 +20,10 @@ from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, se
 from orchestra.control.controllers.network.sleeping_workloads import Sleepers
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, UntypedObject
+from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, is_waiting, waking_replicas
-from orchestra.store.informer import Informer
+from orchestra.pb import apiregistration, core, discovery
+from orchestra.store.informer import Informer, latest
 from orchestra.store.objects.extension_client import routine
 
 # A server that hangs holds a worker for the time of one check.
@@ -36,7 +37,7 @@ _BY_BACKEND: Final = "backend"
 _KEPT_CHARS_MAX: Final = 1024
 
 
-def _backend(api: UntypedObject) -> list[str]:
+def _backend(api: apiregistration.APIService) -> list[str]:
     return [f"{api.spec.service.namespace}/{api.spec.service.name}"] if api.spec.HasField("service") else []
 
 
@@ -67,14 +68,18 @@ class AvailabilityReconciler:
         """Every APIService."""
         return [each.metadata.name for each in self._named.list()]
 
-    def _api_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self.queue.add((old if new is None else new).metadata.name)
+    def _api_changed(
+        self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
+    ) -> None:
+        self.queue.add(latest(old, new).metadata.name)
 
-    def _slice_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self._queue_users(*service_of(old if new is None else new))
+    def _slice_changed(
+        self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
+    ) -> None:
+        self._queue_users(*service_of(latest(old, new)))
 
-    def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        metadata = (old if new is None else new).metadata
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        metadata = latest(old, new).metadata
         self._queue_users(f"{metadata.namespace}/{metadata.name}")
 
     def _queue_users(self, *backends: str) -> None:
@@ -129,6 +134,6 @@ class AvailabilityReconciler:
         await self._write(api, PASSED)
         return Outcome(_CHECK_NS)
 
-    async def _write(self, api: UntypedObject, verdict: Verdict) -> None:
+    async def _write(self, api: apiregistration.APIService, verdict: Verdict) -> None:
         if set_verdict(changed := copy_of(api), verdict, self._clock.wall_ns()):
             await self._writes.update(api.metadata.name, changed, "status")

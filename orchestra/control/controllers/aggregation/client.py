@@ -12,8 +12,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.aggregation import Listed, json_object, parse_resources
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject
-from orchestra.pb import autoscaling, meta
+from orchestra.pb import apiregistration, autoscaling, meta
 from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
@@ -86,7 +85,7 @@ class Client:
         self._remote = remote
         self._hanging: set[Server] = set()
 
-    async def kinds(self, api: UntypedObject) -> tuple[RemoteKind, ...]:
+    async def kinds(self, api: apiregistration.APIService) -> tuple[RemoteKind, ...]:
         """Asks the server of an APIService for its kinds."""
         server = aggregated_server(api)
         group = api.spec.group

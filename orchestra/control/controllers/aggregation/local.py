@@ -8,7 +8,7 @@ from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import ControllerContext, Outcome
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import BUILT_IN, CUSTOM_PRIORITIES, METRICS
-from orchestra.objects.kinds import API_SERVICE, UntypedObject
+from orchestra.objects.kinds import API_SERVICE
 from orchestra.pb import apiregistration, meta
 
 # "onstart" for a built-in group, and "true" for a custom one. Without the label an APIService is a user's.
@@ -17,7 +17,7 @@ _ALL: Final = "all"
 _DONE: Final = Outcome(cooldown_ns=100_000_000)
 
 
-def _local(name: str) -> UntypedObject:
+def _local(name: str) -> apiregistration.APIService:
     version, _, group = name.partition(".")
     of_group, of_version = BUILT_IN.get(name, CUSTOM_PRIORITIES)
     return apiregistration.APIService(

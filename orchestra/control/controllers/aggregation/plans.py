@@ -5,10 +5,9 @@ from typing import Final, NamedTuple
 
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability, is_built_in
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.proxy_targets import ready_endpoints
 from orchestra.objects.times import time_from_ns
-from orchestra.pb import core, discovery
+from orchestra.pb import apiregistration, core, discovery
 
 FAILED: Final = "FailedDiscoveryCheck"
 MISSING_ENDPOINTS: Final = "MissingEndpoints"
@@ -29,7 +28,7 @@ PASSED: Final = Verdict(True, "Passed", "all checks passed")
 
 
 def verdict_without_asking(
-    api: UntypedObject, service: core.Service | None, slices: Sequence[discovery.EndpointSlice]
+    api: apiregistration.APIService, service: core.Service | None, slices: Sequence[discovery.EndpointSlice]
 ) -> Verdict | None:
     """Returns what the cluster's objects tell, or None if only the server can."""
     if not api.spec.HasField("service"):
@@ -53,7 +52,7 @@ def verdict_without_asking(
     return None
 
 
-def set_verdict(api: UntypedObject, verdict: Verdict, now_ns: int) -> bool:
+def set_verdict(api: apiregistration.APIService, verdict: Verdict, now_ns: int) -> bool:
     """Puts a verdict into the status, and returns whether that has changed anything worth a write."""
     status = str(verdict.is_available)
     message = verdict.message[:_MESSAGE_CHARS_MAX]

@@ -11,13 +11,19 @@ from orchestra.control.controllers.framework.contract import DONE, ControllerCon
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
 from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, UntypedObject
+from orchestra.objects.kinds import (
+    CERTIFICATE_SIGNING_REQUEST,
+    CONFIG_MAP,
+    NAMESPACE,
+    ApiObject,
+)
 from orchestra.objects.pods.token_volume import ROOT_CA
 from orchestra.objects.strategies import certificate_signing_request as requests
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
 from orchestra.security.auth.default_roles import EXTENSION_SETTINGS, SYSTEM_NAMESPACE
+from orchestra.store.informer import latest
 
 # A request is deleted this long after its creation or its last condition, whichever is later.
 _KEPT_NS: Final = 86400 * NS_PER_SECOND
@@ -67,8 +73,8 @@ class SigningReconciler:
         """Every request."""
         return [request.metadata.name for request in self._requests.list()]
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self.queue.add((old if new is None else new).metadata.name)
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        self.queue.add(latest(old, new).metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:
         """Signs an approved request, and deletes an old one."""
@@ -86,7 +92,7 @@ class SigningReconciler:
             await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
         return until(ends_ns, now_ns)
 
-    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> UntypedObject:
+    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> CertificateSigningRequest:
         answered = copy_of(request)
         try:
             answered.status.certificate = await self._authority.sign(request)
@@ -131,8 +137,8 @@ class RootCaReconciler:
         for key in self.all_keys():
             self.queue.add(key)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        metadata = (old if new is None else new).metadata
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        metadata = latest(old, new).metadata
         if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
             self.queue.add(metadata.namespace or metadata.name)
 

@@ -8,8 +8,9 @@ from orchestra.base.errors import AlreadyExists, Conflict, NotFound
 from orchestra.control.controllers.auth.plans.roles import plan, plan_in_namespace
 from orchestra.control.controllers.framework.contract import ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.framework.writes import all_of
-from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, UntypedObject
+from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ApiObject
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
+from orchestra.store.informer import latest
 
 # The only key: any role may be part of any other.
 _ALL = "all"
@@ -29,8 +30,8 @@ class RolesReconciler:
         for informer in self.informers:
             informer.subscribe(self._changed)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        if (old if new is None else new).metadata.namespace in ("", SYSTEM_NAMESPACE):
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if latest(old, new).metadata.namespace in ("", SYSTEM_NAMESPACE):
             self.queue.add(_ALL)
 
     def all_keys(self) -> list[str]:
@@ -44,7 +45,7 @@ class RolesReconciler:
         await all_of([partial(self._write, obj) for obj in planned])
         return Outcome(cooldown_ns=cooldown_for(len(roles)))
 
-    async def _write(self, obj: UntypedObject) -> None:
+    async def _write(self, obj: ApiObject) -> None:
         write = self._objects.update if obj.metadata.resourceVersion else self._objects.create
         # The cache is behind. The change that it has missed queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound):

@@ -5,9 +5,10 @@ import contextlib
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
-from orchestra.objects.kinds import NAMESPACE, SERVICE_ACCOUNT, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import DEFAULT
 from orchestra.pb import core, meta
+from orchestra.store.informer import latest
 from orchestra.store.objects import ObjectStore
 
 
@@ -33,8 +34,8 @@ class ServiceAccountsReconciler:
         """Every namespace."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        metadata = (old if new is None else new).metadata
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:

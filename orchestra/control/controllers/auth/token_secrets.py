@@ -11,10 +11,11 @@ from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT, UntypedObject
+from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, ACCOUNT_UID, TOKEN_TYPE
 from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import claimed_secret
+from orchestra.store.informer import latest
 
 # Releases up to 0.5.0 noted in this annotation what the token itself says. Terraform saw it as drift.
 _FORMER_ANNOTATION: Final = "orchestra.dev/token"
@@ -23,7 +24,7 @@ _BY_ACCOUNT: Final = "token-account"
 Key = tuple[str, str]
 
 
-def _accounts_of(secret: UntypedObject) -> list[str]:
+def _accounts_of(secret: core.Secret) -> list[str]:
     metadata = secret.metadata
     return (
         [f"{metadata.namespace}/{metadata.annotations.get(ACCOUNT_NAME)}"]
@@ -56,13 +57,13 @@ class TokenSecretsReconciler:
         for key in self.all_keys():
             self.queue.add(key)
 
-    def _secret_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        secret = old if new is None else new
+    def _secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
+        secret = latest(old, new)
         if secret.type == TOKEN_TYPE:
             self.queue.add((secret.metadata.namespace, secret.metadata.name))
 
-    def _account_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        metadata = (old if new is None else new).metadata
+    def _account_changed(self, old: core.ServiceAccount | None, new: core.ServiceAccount | None) -> None:
+        metadata = latest(old, new).metadata
         for secret in self._secrets.by_index(_BY_ACCOUNT, f"{metadata.namespace}/{metadata.name}"):
             self.queue.add((metadata.namespace, secret.metadata.name))
 
@@ -92,7 +93,7 @@ class TokenSecretsReconciler:
 
     async def _filled(
         self, secret: core.Secret, account: core.ServiceAccount, authorities: bytes
-    ) -> UntypedObject:
+    ) -> core.Secret:
         filled = copy_of(secret)
         annotations = filled.metadata.annotations
         data = filled.data

@@ -16,9 +16,10 @@ from orchestra.control.controllers.autoscaling.plans.model import Reading, sourc
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.objects.aggregation import is_aggregated, is_available, json_object, why_unavailable
-from orchestra.objects.kinds import API_SERVICE, UntypedObject
+from orchestra.objects.kinds import API_SERVICE
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import selector_from
+from orchestra.pb import apiregistration
 from orchestra.pb import autoscaling_v2 as v2
 from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
@@ -104,7 +105,7 @@ class Adapters:
             self._answered(key)
             await asyncio.sleep(SYNC_SECONDS)
 
-    def _service(self, api: str) -> UntypedObject:
+    def _service(self, api: str) -> apiregistration.APIService:
         group = f"{api}.metrics.k8s.io"
         named = (self.services.get("", f"{version}.{group}") for version in _VERSIONS[api])
         found = [each for each in named if each is not None and is_aggregated(each)]

@@ -30,7 +30,7 @@ from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.selector_index import Selectors
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_active, pod_matters
-from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, UntypedObject, kind_of
+from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, ApiObject, kind_of
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import autoscaling, core
@@ -91,7 +91,9 @@ class AutoscalersReconciler:
         """Every autoscaler."""
         return [key_of(each) for each in self._autoscalers.list()]
 
-    def _autoscaler_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _autoscaler_changed(
+        self, old: v2.HorizontalPodAutoscaler | None, new: v2.HorizontalPodAutoscaler | None
+    ) -> None:
         if old is None or new is None or old.spec != new.spec:
             self.queue.add(key_of(latest(old, new)))
 
@@ -99,10 +101,10 @@ class AutoscalersReconciler:
         if pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
-    def _target_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _target_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
             namespace, name = key_of(latest(old, new))
-            place = f"{namespace}/{kind_of(new or old).kind}/{name}"
+            place = f"{namespace}/{kind_of(latest(old, new)).kind}/{name}"
             for autoscaler in self._autoscalers.by_index(_BY_TARGET, place):
                 self.queue.add(key_of(autoscaler))
 

@@ -23,7 +23,8 @@ from orchestra.objects.definition_status import (
     holds,
     set_condition,
 )
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
+from orchestra.pb import apiextensions
 from orchestra.store.objects.authors import EXEMPT, writing_as
 
 _BY_NAME: Final = "name"
@@ -43,7 +44,7 @@ _NEVER_ESTABLISHED: Final = Condition(
 )
 
 
-def _conflicting_in(definition: UntypedObject) -> list[str]:
+def _conflicting_in(definition: apiextensions.CustomResourceDefinition) -> list[str]:
     is_refused = bool(definition.status.conditions) and not holds(definition, NAMES_ACCEPTED)
     return [definition.spec.group] * is_refused
 
@@ -68,7 +69,11 @@ class DefinitionsReconciler:
         found = sorted(self._definitions.list(), key=lambda each: each.metadata.creationTimestamp.seconds)
         return [each.metadata.name for each in found]
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(
+        self,
+        old: apiextensions.CustomResourceDefinition | None,
+        new: apiextensions.CustomResourceDefinition | None,
+    ) -> None:
         if new is not None:
             self.queue.add(new.metadata.name)
         if old is not None and (new is None or not set(claims_of(old)) <= set(claims_of(new))):
@@ -86,7 +91,7 @@ class DefinitionsReconciler:
                 return DONE
             definition, status = due
 
-            def change(live: UntypedObject) -> None:
+            def change(live: apiextensions.CustomResourceDefinition) -> None:
                 if live.metadata.resourceVersion != definition.metadata.resourceVersion:
                     raise Conflict(f'the CustomResourceDefinition "{key}" has changed since it was read')
                 live.status.CopyFrom(status)
@@ -94,7 +99,9 @@ class DefinitionsReconciler:
             await self._objects.mutate(CUSTOM_RESOURCE_DEFINITION, "", key, change, subresource="status")
         return DONE
 
-    def _due(self, name: str) -> tuple[UntypedObject, UntypedObject] | None:
+    def _due(
+        self, name: str
+    ) -> tuple[apiextensions.CustomResourceDefinition, apiextensions.CustomResourceDefinitionStatus] | None:
         """A cached definition and its next status, None if it needs no other."""
         if (definition := self._definitions.get("", name)) is None:
             return None
@@ -128,14 +135,18 @@ class CleanupReconciler:
         """Every definition that waits for its objects."""
         return [each.metadata.name for each in self._definitions.list() if _is_ending(each)]
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(
+        self,
+        old: apiextensions.CustomResourceDefinition | None,
+        new: apiextensions.CustomResourceDefinition | None,
+    ) -> None:
         if new is not None and _is_ending(new):
             if not _is_ending(old):
                 self.queue.add(new.metadata.name)
         elif old is not None:
             self._empty_since.pop(old.metadata.name, None)
 
-    def _object_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if (
             new is None
             and old is not None
@@ -168,7 +179,7 @@ class CleanupReconciler:
     async def _has_objects(self, kind: Kind) -> bool:
         return bool((await self._objects.list_encoded(kind, limit=1)).items)
 
-    async def _delete_objects(self, definition: UntypedObject, kind: Kind) -> bool:
+    async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
         """Returns whether all are gone."""
         try:
             # As in Kubernetes. The operator behind a webhook is often uninstalled before its definitions.
@@ -183,8 +194,8 @@ class CleanupReconciler:
         await self._report(definition, _IN_PROGRESS)
         return False
 
-    async def _report(self, definition: UntypedObject, condition: Condition) -> None:
-        def change(live: UntypedObject) -> bool:
+    async def _report(self, definition: apiextensions.CustomResourceDefinition, condition: Condition) -> None:
+        def change(live: apiextensions.CustomResourceDefinition) -> bool:
             before = copy_of(live.status)
             set_condition(live, condition, self._clock.wall_ns())
             return bool(live.status != before)
@@ -199,7 +210,7 @@ class CleanupReconciler:
             )
 
 
-def _is_ending(definition: UntypedObject | None) -> bool:
+def _is_ending(definition: apiextensions.CustomResourceDefinition | None) -> bool:
     return (
         definition is not None
         and definition.metadata.HasField("deletionTimestamp")

@@ -12,7 +12,7 @@ from typing import Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
-from orchestra.objects.kinds import UntypedObject
+from orchestra.pb import core
 
 # A change of a pod counts half as much after this time.
 HALF_LIFE_NS: Final = NS_PER_SECOND
@@ -42,7 +42,7 @@ class PodBursts:
         self._has_begun = False
         self._counted_ns = clock.monotonic_ns()
 
-    def pod_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """The handler for the informer of pods."""
         self._new += 1
         if self._new == _CHANGES_AT_ONCE:

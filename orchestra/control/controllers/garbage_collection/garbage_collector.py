@@ -19,7 +19,7 @@ from orchestra.control.controllers.garbage_collection.plans.garbage_collector im
 )
 from orchestra.control.controllers.plans.ownership import remove_owner
 from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
-from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
 from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_OWNER, Informer
@@ -35,7 +35,7 @@ _GONE = EVENT
 _DEPENDENTS_AT_ONCE = 100
 
 
-def _key(obj: UntypedObject) -> ObjectKey:
+def _key(obj: ApiObject) -> ObjectKey:
     kind = obj.kind if isinstance(obj, RemoteObject) else kind_of(obj)
     return kind, obj.metadata.namespace, obj.metadata.name
 
@@ -73,7 +73,7 @@ class GarbageCollector:
         """Every object that may lack an owner, or whose deletion waits for its dependents."""
         return [_key(obj) for obj in self._objects_in(self._caches.values()) if self._is_suspect(obj)]
 
-    def _is_suspect(self, obj: UntypedObject) -> bool:
+    def _is_suspect(self, obj: ApiObject) -> bool:
         metadata = obj.metadata
         for reference in metadata.ownerReferences[:]:
             if self._cached_state(obj, reference) is not OwnerState.PRESENT:
@@ -85,7 +85,7 @@ class GarbageCollector:
         is_synced = all(cache.synced.is_set() for cache in self._caches.values())
         return not is_synced or bool(self._dependents_of_kind(kind))
 
-    def _dependents_of_kind(self, kind: Kind) -> list[UntypedObject]:
+    def _dependents_of_kind(self, kind: Kind) -> list[ApiObject]:
         return [
             obj
             for cache in self._owned_caches(kind)
@@ -116,7 +116,7 @@ class GarbageCollector:
             yield from cache.list()
         yield from self._apis.objects()
 
-    def _cached(self, kind: Kind | RemoteKind, namespace: str, name: str) -> UntypedObject | None:
+    def _cached(self, kind: Kind | RemoteKind, namespace: str, name: str) -> ApiObject | None:
         if isinstance(kind, RemoteKind):
             return self._apis.get(kind, namespace, name)
         return self._caches[kind].get(namespace, name) if kind in self._caches else None
@@ -137,7 +137,7 @@ class GarbageCollector:
             return self._apis.kind_named(*_group_and_kind(reference))
         return None if kind.is_built_in else kind
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
             if old is not None:
                 self._removed(old)
@@ -160,7 +160,7 @@ class GarbageCollector:
             self._decided(old)
             self._queue_waiting_owners(old)
 
-    def _removed(self, obj: UntypedObject) -> None:
+    def _removed(self, obj: ApiObject) -> None:
         uid = obj.metadata.uid
         if (count := self._count_dependents(uid)) > _DEPENDENTS_AT_ONCE:
             # A worker queues them, in slices.
@@ -171,14 +171,14 @@ class GarbageCollector:
         self._decided(obj)
         self._queue_waiting_owners(obj)
 
-    def _decided(self, obj: UntypedObject) -> None:
+    def _decided(self, obj: ApiObject) -> None:
         for name in map(_group_and_kind, obj.metadata.ownerReferences) if self._undecided else ():
             waiting = self._undecided.get(name, {})
             waiting.pop(_key(obj), None)
             if not waiting:
                 self._undecided.pop(name, None)
 
-    def _queue_waiting_owners(self, dependent: UntypedObject) -> None:
+    def _queue_waiting_owners(self, dependent: ApiObject) -> None:
         """Queues the owners whose deletion waits for their dependents: this may have been the last."""
         for reference in dependent.metadata.ownerReferences[:]:
             owner = self._cached_owner(dependent, reference)
@@ -193,7 +193,7 @@ class GarbageCollector:
             if kind in self._caches and (owner is None or (owner.group, owner.kind) in owners)
         ]
 
-    def _dependents(self, uid: str) -> list[UntypedObject]:
+    def _dependents(self, uid: str) -> list[ApiObject]:
         own = [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
         return own + self._apis.dependents(uid)
 
@@ -201,19 +201,19 @@ class GarbageCollector:
         own = sum(cache.count_in(BY_OWNER, uid) for cache in self._owned_caches())
         return own + len(self._apis.dependents(uid))
 
-    def _cached_owner(self, obj: UntypedObject, reference: meta.OwnerReference) -> UntypedObject | None:
+    def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
         kind = self._kind_named(reference)
         if kind is None:
             return None
         owner = self._cached(kind, obj.metadata.namespace if kind.namespaced else "", reference.name)
         return owner if owner is not None and owner.metadata.uid == reference.uid else None
 
-    def _cached_state(self, obj: UntypedObject, reference: meta.OwnerReference) -> OwnerState:
+    def _cached_state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
         """The owner's state by the caches. They may lag behind: only the store can confirm ABSENT."""
         owner = self._cached_owner(obj, reference)
         return OwnerState.ABSENT if owner is None else garbage_collector.state_of(owner)
 
-    async def _state(self, obj: UntypedObject, reference: meta.OwnerReference) -> OwnerState:
+    async def _state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
         state = self._cached_state(obj, reference)
         if state is not OwnerState.ABSENT:
             return state
@@ -264,7 +264,7 @@ class GarbageCollector:
             await self._delete(obj, plan.delete)
         return DONE
 
-    async def _reconcile_owner(self, obj: UntypedObject) -> None:
+    async def _reconcile_owner(self, obj: ApiObject) -> None:
         plan = self._plan_owner(obj)
         if plan.finish:
             # The caches may not show the newest dependents yet. They would be deleted later instead of
@@ -286,17 +286,17 @@ class GarbageCollector:
         if plan.finish:
             await self._mutate(obj, partial(drop_finalizer, plan.finish))
 
-    def _plan_owner(self, obj: UntypedObject) -> garbage_collector.OwnerPlan:
+    def _plan_owner(self, obj: ApiObject) -> garbage_collector.OwnerPlan:
         return garbage_collector.plan_owner(obj, self._dependents(obj.metadata.uid), self._dependents)
 
-    async def _remove_owner(self, obj: UntypedObject, owner_uid: str) -> None:
+    async def _remove_owner(self, obj: ApiObject, owner_uid: str) -> None:
         await self._mutate(obj, lambda live: remove_owner(live.metadata, owner_uid))
 
-    async def _mutate(self, obj: UntypedObject, change: Callable[[UntypedObject], bool]) -> None:
+    async def _mutate(self, obj: ApiObject, change: Callable[[ApiObject], bool]) -> None:
         kind, namespace, name = _key(obj)
         await unless_gone(self._home(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
 
-    async def _delete(self, obj: UntypedObject, policy: str) -> None:
+    async def _delete(self, obj: ApiObject, policy: str) -> None:
         """Deletes an object unless it has changed: it may have got another owner."""
         options = delete_options(obj, unchanged=True)
         options.propagationPolicy = policy

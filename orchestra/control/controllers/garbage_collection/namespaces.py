@@ -9,9 +9,9 @@ from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.controllers.garbage_collection.plans import namespaces
 from orchestra.control.controllers.garbage_collection.plans.namespaces import NamespaceObserved
 from orchestra.objects.aggregation import is_aggregated
-from orchestra.objects.kinds import EVENT, NAMESPACE, POD, Kind, UntypedObject
+from orchestra.objects.kinds import EVENT, NAMESPACE, POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
-from orchestra.pb import core
+from orchestra.pb import apiregistration, core
 from orchestra.store.informer import Informer
 
 # Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
@@ -45,7 +45,7 @@ class NamespacesReconciler:
         """Every namespace that is being deleted."""
         return [n.metadata.name for n in self._namespaces.list() if n.metadata.HasField("deletionTimestamp")]
 
-    def _namespace_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _namespace_changed(self, old: core.Namespace | None, new: core.Namespace | None) -> None:
         if new is None or not new.metadata.HasField("deletionTimestamp"):
             return
         if old is not None and not old.metadata.HasField("deletionTimestamp"):
@@ -58,12 +58,14 @@ class NamespacesReconciler:
         ):
             self.queue.add(new.metadata.name)
 
-    def _api_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _api_changed(
+        self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
+    ) -> None:
         if any(each is not None and is_aggregated(each) for each in (old, new)):
             for name in self.all_keys():
                 self.queue.add(name)
 
-    def _object_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if self._marked_ns and (new is None or new.metadata.HasField("deletionTimestamp")):
             self._last_deletion_ns = self._clock.monotonic_ns()
         if new is not None or old is None:
@@ -108,7 +110,7 @@ class NamespacesReconciler:
         return Outcome(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_for(deleted)))
 
     async def _report(
-        self, namespace: core.Namespace, left: Mapping[Kind, Sequence[UntypedObject]], elsewhere: Emptied
+        self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], elsewhere: Emptied
     ) -> None:
         """Says in the namespace's status what its deletion waits for."""
 

@@ -28,7 +28,7 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
     waits_for_node_until_ns,
 )
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.objects.kinds import NODE, POD, UntypedObject
+from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
@@ -78,7 +78,7 @@ class PodGarbageCollector:
         if self._is_suspect(new):
             self.queue.add(key_of(new))
 
-    def _node_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
             for pod in self._pods.by_index(BY_NODE, old.metadata.name):
                 # The node may have had a lease since it was last deleted.

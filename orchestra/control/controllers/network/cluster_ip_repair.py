@@ -9,16 +9,17 @@ from orchestra.base.errors import Forbidden
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
-from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of, is_allocated, is_complete
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.pb import networking
 from orchestra.store.informer import latest
 
 _BY_HOLDER = "holder"
 _FULL_RETRY_NS = 60 * NS_PER_SECOND
 
 
-def _holder(record: UntypedObject) -> list[str]:
+def _holder(record: networking.IPAddress) -> list[str]:
     key = holder_of(record)
     return ["/".join(key)] if key is not None else []
 
@@ -43,12 +44,12 @@ class ClusterIpsReconciler:
         """Returns every Service. A deleted one is queued by the handler of its leftover IPAddresses."""
         return [key_of(service) for service in self._services.list()]
 
-    def _record_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        key = holder_of(old if new is None else new)
+    def _record_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
+        key = holder_of(latest(old, new))
         if key is not None and all(key):
             self.queue.add(key)
 
-    def _ranges_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _ranges_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         for key in self.all_keys():
             self.queue.add(key)
 

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.framework.writes import OwnWrites
-from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import addresses_of, holder_of
 from orchestra.objects.network.dns_service import DNS_SERVICE, dns_service, is_served_by_nodes
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
@@ -34,7 +34,7 @@ class DnsServiceReconciler:
         """Returns the key of the Service, which is this controller's only key."""
         return [DNS_SERVICE]
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 

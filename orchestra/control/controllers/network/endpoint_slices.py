@@ -38,7 +38,7 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
 from orchestra.control.controllers.network.sleeping_workloads import Sleepers
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
-from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from orchestra.objects.pods.network import ZONE_LABEL
 from orchestra.objects.selectors import NOTHING, selector_from_map
 from orchestra.pb import core, discovery
@@ -152,11 +152,11 @@ class EndpointsReconciler:
         self._lane.leave(key)
         self.queue.add(key)
 
-    def _service_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         key = key_of(latest(old, new))
-        selects = new is not None and keeps_slices(new)
-        self._selectors.set(key, selector_from_map(new.spec.selector) if selects else NOTHING)
-        if self._balance is not None and not (selects and balances_zones(new)):
+        selecting = new if new is not None and keeps_slices(new) else None
+        self._selectors.set(key, NOTHING if selecting is None else selector_from_map(selecting.spec.selector))
+        if self._balance is not None and (selecting is None or not balances_zones(selecting)):
             self._balance.forget(key)
         self._plan_anew(key)
 
@@ -189,8 +189,8 @@ class EndpointsReconciler:
         if progress is not None:
             progress.changed[uid], progress.patience_ns = pod, min(progress.patience_ns, patience_ns)
 
-    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        name = (old if new is None else new).metadata.name
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        name = latest(old, new).metadata.name
         before = self._zones.pop(name, "")
         zone = "" if new is None else new.metadata.labels.get(ZONE_LABEL, "")
         if zone:

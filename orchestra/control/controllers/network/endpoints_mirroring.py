@@ -25,7 +25,7 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
     is_managed,
     keeps_slices,
 )
-from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from orchestra.pb import core, discovery
 from orchestra.store.informer import latest
 
@@ -66,7 +66,9 @@ class MirroringReconciler:
         """Returns every Service and Endpoints. The garbage collector deletes mirrors that have neither."""
         return [*map(key_of, self._services.list()), *map(key_of, self._endpoints.list())]
 
-    def _slice_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _slice_changed(
+        self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
+    ) -> None:
         for found in (old, new):
             if found is not None and (is_managed(found) or _is_mirror(found)):
                 self.queue.add((found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")))
@@ -111,7 +113,7 @@ class MirroringReconciler:
         key: Key,
         service: core.Service | None,
         found: core.Endpoints | None,
-        slices: list[UntypedObject],
+        slices: list[discovery.EndpointSlice],
     ) -> None:
         wanted = []
         if found is not None and endpoints_mirroring.is_mirrored(service, found):

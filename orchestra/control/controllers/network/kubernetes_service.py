@@ -7,7 +7,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects import intstr
-from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, meta
@@ -57,7 +57,7 @@ class ApiServiceReconciler:
         """Returns the key of the Service `kubernetes`, which is this controller's only key."""
         return [API_SERVICE]
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
             self.queue.add(API_SERVICE)
 

@@ -20,9 +20,9 @@ from orchestra.control.controllers.network.plans.load_balancers import (
     plan,
 )
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, UntypedObject, name_of
+from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, ApiObject, name_of
 from orchestra.objects.network.ranges import FORMER_POOL, KUBERNETES, Address, Span, parse_pool, ranges_of
-from orchestra.pb import core
+from orchestra.pb import core, networking
 
 _BY_ADDRESS = "outer address"
 _BY_WISH = "wished address"
@@ -76,7 +76,7 @@ class LoadBalancersReconciler:
         keys = [key_of(service) for service in self._services.list() if is_ours(service)]
         return [*keys, _POOL_KEY] if self._former_spans else keys
 
-    def _pool_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _pool_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         if new is not None and new.metadata.name == KUBERNETES:
             self._spans = parse_pool(ranges_of(new).pool)
             self._former_spans = parse_pool(new.metadata.annotations.get(FORMER_POOL, ""))
@@ -93,7 +93,7 @@ class LoadBalancersReconciler:
             if self._former_spans:
                 self.queue.add(_POOL_KEY)
 
-    def _user_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _user_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
             self._retry_pending()
 

@@ -17,10 +17,11 @@ from orchestra.objects.kinds import (
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     SERVICE,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
 )
+from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS, parse_idle_ns
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
@@ -32,7 +33,7 @@ class Sleeper:
     """A workload that sleeps or may do so."""
 
     kind: Kind
-    workload: UntypedObject
+    workload: ScalableObject
     # The Services that select its template, by name, and whether each has an address.
     services: dict[str, bool] = field(default_factory=dict)
     # A connection waits for it, and the controller has not yet dealt with that.
@@ -41,7 +42,7 @@ class Sleeper:
     is_dozing: bool = False
 
 
-def idle_ns_of(kind: Kind, workload: UntypedObject) -> int:
+def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
     """The idle time after which a workload is to sleep, or 0 if it is not to."""
     text = workload.metadata.annotations.get(SLEEP_AFTER)
     # A Deployment copies its annotations to its ReplicaSets.
@@ -85,7 +86,7 @@ class Sleepers:
         """The sleepers whose templates a Service selects."""
         return self._by_service.get(service, {}).values()
 
-    def of_pod(self, pod: core.Pod) -> Sleeper | None:
+    def of_pod(self, pod: ApiObject) -> Sleeper | None:
         """The sleeper that controls a pod, itself or through a ReplicaSet."""
         owner = controller_of(pod.metadata) if self.by_uid else None
         if owner is not None and owner.uid not in self.by_uid and owner.kind == REPLICA_SET.kind:
@@ -100,7 +101,7 @@ class Sleepers:
             return False
         return sleeper.is_dozing or is_deleting(pod) or bool(waking_replicas(sleeper.workload))
 
-    def event_subject(self, obj: UntypedObject) -> str:
+    def event_subject(self, obj: ApiObject) -> str:
         """The limits that an event about an object counts against, if it belongs to a sleeper, or "".
 
         Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
@@ -130,11 +131,11 @@ class Sleepers:
         for name in sleeper.services:
             self.on_service((sleeper.workload.metadata.namespace, name))
 
-    def _workload_changed(self, kind: Kind, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _workload_changed(self, kind: Kind, old: ScalableObject | None, new: ScalableObject | None) -> None:
         may_sleep = (
             new is not None
             and (waking_replicas(new) or (new.spec.replicas and idle_ns_of(kind, new)))
-            and not is_deleting(new)
+            and not new.metadata.HasField("deletionTimestamp")
         )
         sleeper = None if old is None else self.by_uid.get(old.metadata.uid)
         if new is not None and may_sleep:
@@ -142,7 +143,7 @@ class Sleepers:
         elif sleeper is not None:
             self._drop(sleeper)
 
-    def _keep(self, sleeper: Sleeper, new: UntypedObject) -> None:
+    def _keep(self, sleeper: Sleeper, new: ScalableObject) -> None:
         old = sleeper.workload
         uid = new.metadata.uid
         namespace = new.metadata.namespace

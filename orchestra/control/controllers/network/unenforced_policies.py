@@ -6,13 +6,13 @@ from typing import Final
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome, until
-from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, UntypedObject
+from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, why_no_policies
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.traffic.selecting import PolicySelections
-from orchestra.pb import core
-from orchestra.store.informer import BY_NODE
+from orchestra.pb import core, networking
+from orchestra.store.informer import BY_NODE, latest
 
 # Events expire after an hour, so the warnings are repeated.
 _REPEAT_NS: Final = 1800 * NS_PER_SECOND
@@ -42,8 +42,8 @@ class UnenforcedPoliciesReconciler:
         """The nodes that cannot enforce policies, if there are policies."""
         return list(self._unable) if self._policies else []
 
-    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        name = (old if new is None else new).metadata.name
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        name = latest(old, new).metadata.name
         why = why_no_policies(new) if new is not None and is_ready(new) else ""
         if not why:
             self._unable.pop(name, None)
@@ -53,7 +53,9 @@ class UnenforcedPoliciesReconciler:
             if self._policies:
                 self.queue.add(name)
 
-    def _policy_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _policy_changed(
+        self, old: networking.NetworkPolicy | None, new: networking.NetworkPolicy | None
+    ) -> None:
         self._selections.policy_changed(old, new)
         for name in self._unable:
             self.queue.add(name)

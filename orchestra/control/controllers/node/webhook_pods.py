@@ -5,17 +5,18 @@ from contextlib import suppress
 from typing import Final
 
 from orchestra.base.errors import NotFound
-from orchestra.objects.kinds import NAMESPACE, POD, SERVICE, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, POD, SERVICE
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
+from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
 
 _PODS_MAX: Final = 64
 
 
-async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[UntypedObject] | None:
+async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.Pod] | None:
     """Returns the pods of a webhook whose failure would block their creation, and None for any other.
 
     It does not look at matchConditions.
@@ -39,9 +40,7 @@ async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[UntypedObject] 
     return None
 
 
-async def irreplaceable(
-    objects: ObjectStore, pods: Sequence[UntypedObject], cut_off: Container[str]
-) -> set[str]:
+async def irreplaceable(objects: ObjectStore, pods: Sequence[core.Pod], cut_off: Container[str]) -> set[str]:
     """Returns the uids of a lost node's pods that cannot be replaced, because their own webhook is down.
 
     The pods on the nodes `cut_off` count as unready.

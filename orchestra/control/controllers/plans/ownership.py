@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.selectors import Selector, selector_from, selector_from_map
 from orchestra.pb import core, meta
@@ -46,7 +47,7 @@ def controller_of(metadata: meta.ObjectMeta) -> meta.OwnerReference | None:
     return None
 
 
-def controller_reference(owner: UntypedObject) -> meta.OwnerReference:
+def controller_reference(owner: ApiObject) -> meta.OwnerReference:
     """The reference that makes `owner` an object's controller."""
     kind = kind_of(owner)
     return meta.OwnerReference(
@@ -59,7 +60,7 @@ def controller_reference(owner: UntypedObject) -> meta.OwnerReference:
     )
 
 
-def selector_of(owner: UntypedObject) -> Selector:
+def selector_of(owner: WorkloadObject) -> Selector:
     """A workload's selector. A ReplicationController without one has the labels of its template."""
     if isinstance(owner, core.ReplicationController):
         return selector_from_map(dict(owner.spec.selector or owner.spec.template.metadata.labels))
@@ -67,7 +68,7 @@ def selector_of(owner: UntypedObject) -> Selector:
 
 
 def claim(
-    owner: UntypedObject, objects: Iterable[T], may_adopt: Callable[[T], bool] = lambda _: True
+    owner: WorkloadObject, objects: Iterable[T], may_adopt: Callable[[T], bool] = lambda _: True
 ) -> Claim[T]:
     """Decides which of the objects a workload owns. It ignores objects of other controllers.
 
@@ -99,7 +100,7 @@ def claim(
     return Claim(tuple(adopt), tuple(release), tuple(owned))
 
 
-def add_controller(metadata: meta.ObjectMeta, owner: UntypedObject) -> bool:
+def add_controller(metadata: meta.ObjectMeta, owner: ApiObject) -> bool:
     """Makes `owner` the controller of an object, in place; False if it has one or is being deleted."""
     if controller_of(metadata) is not None or metadata.HasField("deletionTimestamp"):
         return False

@@ -6,7 +6,7 @@ from dataclasses import field
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import Claim, controller_reference
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready as is_ready
@@ -34,7 +34,7 @@ class PodActions:
     reset_ready: tuple[core.Pod, ...] = ()
 
 
-def pod_from_template(owner: UntypedObject) -> core.Pod:
+def pod_from_template(owner: WorkloadObject) -> core.Pod:
     """The pod of a workload's template, controlled by the workload. The store generates its name."""
     template = owner.spec.template
     pod = core.Pod()

@@ -8,7 +8,9 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.framework.writes import OwnWrites
-from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY, UntypedObject
+from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY
+from orchestra.pb import admissionregistration
+from orchestra.store.informer import latest
 
 
 class PolicyStatusReconciler:
@@ -22,8 +24,12 @@ class PolicyStatusReconciler:
         self.informers = (self._policies,)
         self._policies.subscribe(self._changed)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self.queue.add((old if new is None else new).metadata.name)
+    def _changed(
+        self,
+        old: admissionregistration.ValidatingAdmissionPolicy | None,
+        new: admissionregistration.ValidatingAdmissionPolicy | None,
+    ) -> None:
+        self.queue.add(latest(old, new).metadata.name)
 
     def all_keys(self) -> list[str]:
         """Every policy."""

@@ -1,5 +1,7 @@
 """The disruption controller: keeps the status of PodDisruptionBudgets."""
 
+from typing import Any, cast
+
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import (
@@ -14,10 +16,12 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.selector_index import Selectors
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, UntypedObject, kind_of
+from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, kind_of
+from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.policies import budgets
 from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
+from orchestra.pb import policy
 from orchestra.store.informer import Informer, latest
 from orchestra.store.objects.verbs.evicting import custom_replicas
 
@@ -35,7 +39,9 @@ class BudgetsReconciler:
         self._recorder = context.recorder("controllermanager")
         self._budgets = context.informers.of(POD_DISRUPTION_BUDGET)
         self._pods = context.informers.of(POD)
-        self._owners = {kind: context.informers.of(kind) for kind in KINDS if kind.scalable}
+        self._owners: dict[Kind, Informer[Any]] = {
+            kind: context.informers.of(kind) for kind in KINDS if kind.scalable
+        }
         self._selectors = Selectors(context.selections, lambda key, old, new: self.queue.add(key))
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
@@ -47,12 +53,14 @@ class BudgetsReconciler:
         """Every budget."""
         return [key_of(budget) for budget in self._budgets.list()]
 
-    def _budget_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _budget_changed(
+        self, old: policy.PodDisruptionBudget | None, new: policy.PodDisruptionBudget | None
+    ) -> None:
         key = key_of(latest(old, new))
         self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
         self.queue.add(key)
 
-    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
             for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(latest(old, new))[0])):
                 self.queue.add(key_of(budget))
@@ -84,7 +92,7 @@ class BudgetsReconciler:
         return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(selected)))
 
 
-def _counted(owner: UntypedObject) -> object:
+def _counted(owner: ApiObject) -> object:
     if not kind_of(owner).is_built_in:
         return owner.metadata.generation
-    return owner.spec.replicas, budgets.scalable_controller(owner)
+    return cast("ScalableObject", owner).spec.replicas, budgets.scalable_controller(owner)

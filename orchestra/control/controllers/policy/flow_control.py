@@ -15,7 +15,8 @@ from orchestra.control.controllers.policy.plans.flow_control import (
     revised,
     with_dangling,
 )
-from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
+from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
+from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
 from orchestra.store.informer import Informer
 
@@ -50,7 +51,7 @@ class FlowControlReconciler:
             await all_of(partial(self._keep, cache, defaults, name) for name in names)
         return Outcome(cooldown_ns=cooldown_for(len(schemas) + len(levels)))
 
-    async def _keep(self, cache: Informer[Any], defaults: Mapping[str, UntypedObject], name: str) -> None:
+    async def _keep(self, cache: Informer[Any], defaults: Mapping[str, ObjectWithSpec], name: str) -> None:
         stored = cache.get("", name)
         default = defaults.get(name)
         # The cache is behind. The change that it has missed queues the key again.

@@ -15,9 +15,10 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
     until,
 )
-from orchestra.objects.kinds import RESOURCE_QUOTA, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import RESOURCE_QUOTA, ApiObject, Kind, kind_of
 from orchestra.objects.policies import quotas
 from orchestra.objects.quantity import ZERO
+from orchestra.pb import core
 from orchestra.store.informer import Informer, latest
 
 
@@ -30,7 +31,7 @@ class _Count:
     # The names of the objects that the first count has not reached yet.
     uncounted: dict[str, None]
     # The objects that have changed since they were counted, by name: the counted state and the newest one.
-    changes: dict[str, tuple[UntypedObject | None, UntypedObject | None]] = field(default_factory=dict)
+    changes: dict[str, tuple[ApiObject | None, ApiObject | None]] = field(default_factory=dict)
 
 
 class QuotasReconciler:
@@ -53,7 +54,7 @@ class QuotasReconciler:
         """Every quota."""
         return [key_of(quota) for quota in self._quotas.list()]
 
-    def _quota_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _quota_changed(self, old: core.ResourceQuota | None, new: core.ResourceQuota | None) -> None:
         key = key_of(latest(old, new))
         if old is None or new is None or old.spec != new.spec:
             self._counts.pop(key, None)
@@ -72,8 +73,8 @@ class QuotasReconciler:
             cache.subscribe(self._changed, replays=False)
         return cache
 
-    def _changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
-        obj: UntypedObject = old if new is None else new
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        obj = latest(old, new)
         namespace, name = key_of(obj)
         found = self._quotas.list(namespace)
         if found and (old is None or new is None or quotas.may_differ(old, new)):

@@ -28,7 +28,6 @@ from orchestra.control.controllers.scale_to_zero.idle_surveys import Surveys
 from orchestra.control.controllers.scale_to_zero.plans import Action, Memory, SleepObserved
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import (
-    DEPLOYMENT,
     ENDPOINT_SLICE,
     MUTATING_WEBHOOK_CONFIGURATION,
     NAMESPACE,
@@ -37,12 +36,12 @@ from orchestra.objects.kinds import (
     REPLICA_SET,
     SERVICE,
     VALIDATING_WEBHOOK_CONFIGURATION,
-    UntypedObject,
     kind_of,
 )
+from orchestra.objects.kinds.families import ScalableObject, WebhookConfigurationLike
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
-from orchestra.pb import core, discovery
-from orchestra.store.informer import BY_CONTROLLER, Informer
+from orchestra.pb import apps, core, discovery
+from orchestra.store.informer import BY_CONTROLLER, Informer, latest
 from orchestra.store.objects.options import WriteOptions
 
 # After a webhook or a policy has refused the write, an unused workload tries to sleep again this much later.
@@ -109,8 +108,8 @@ class SleepReconciler:
         """Every workload that may sleep."""
         return list(self._sleepers.by_uid)
 
-    def _node_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        name = (old if new is None else new).metadata.name
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        name = latest(old, new).metadata.name
         had_old = bool(self._old_nodes)
         self._serving_nodes.discard(name)
         self._old_nodes.discard(name)
@@ -125,18 +124,22 @@ class SleepReconciler:
             for uid in self.all_keys():
                 self.queue.add(uid)
 
-    def _configuration_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _configuration_changed(
+        self, old: WebhookConfigurationLike | None, new: WebhookConfigurationLike | None
+    ) -> None:
         for hook in (hook for each in (old, new) if each is not None for hook in each.webhooks):
             service = hook.clientConfig.service
             for sleeper in self._sleepers.behind((service.namespace, service.name)):
                 self.queue.add(sleeper.workload.metadata.uid)
 
-    def _pod_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        if (sleeper := self._sleepers.of_pod(old if new is None else new)) is not None:
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if (sleeper := self._sleepers.of_pod(latest(old, new))) is not None:
             self.queue.add(sleeper.workload.metadata.uid)
 
-    def _slice_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        changed = old if new is None else new
+    def _slice_changed(
+        self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
+    ) -> None:
+        changed = latest(old, new)
         for service in service_of(changed):
             for sleeper in self._sleepers.behind((changed.metadata.namespace, service.partition("/")[2])):
                 if sleeper.is_dozing:
@@ -245,7 +248,7 @@ class SleepReconciler:
             answer=self.surveys.take(uid),
         )
 
-    async def _scale(self, workload: UntypedObject, change: Callable[[UntypedObject], bool]) -> None:
+    async def _scale(self, workload: ScalableObject, change: Callable[[ScalableObject], bool]) -> None:
         """Keeps the manager of spec.replicas, whose next server-side apply would otherwise conflict."""
         its = workload.metadata
         how = WriteOptions(keeps_managers=True)
@@ -254,10 +257,10 @@ class SleepReconciler:
         )
         self._writes.expect(its.uid, changed)
 
-    async def _put_to_sleep(self, workload: UntypedObject) -> None:
+    async def _put_to_sleep(self, workload: ScalableObject) -> None:
         idle = workload.metadata.annotations[SLEEP_AFTER]
 
-        def change(live: UntypedObject) -> bool:
+        def change(live: ScalableObject) -> bool:
             if live.spec != workload.spec or live.metadata.annotations.get(SLEEP_AFTER) != idle:
                 raise Conflict(f'"{live.metadata.name}" has changed since it was found idle')
             live.metadata.annotations[ASLEEP] = str(live.spec.replicas)
@@ -269,7 +272,7 @@ class SleepReconciler:
             workload, "Normal", "FellAsleep", f"Scaled to 0 after {idle} without a connection"
         )
 
-    async def _wake(self, workload: UntypedObject, observed: SleepObserved) -> None:
+    async def _wake(self, workload: ScalableObject, observed: SleepObserved) -> None:
         await self._scale(workload, wake)
         cause = "for a connection" if observed.is_used else "because it may not sleep any more"
         self._recorder.record(workload, "Normal", "Woke", f"Scaled to {waking_replicas(workload)} {cause}")
@@ -284,7 +287,7 @@ def _is_settled(sleeper: Sleeper, pods: Sequence[core.Pod]) -> bool:
         status.observedGeneration >= workload.metadata.generation
         and 0 < replicas == len(pods) == status.availableReplicas
         # A StatefulSet with a partition never updates all its pods.
-        and (sleeper.kind is not DEPLOYMENT or status.updatedReplicas == replicas)
+        and (not isinstance(workload, apps.Deployment) or workload.status.updatedReplicas == replicas)
         and all(map(is_ready, pods))
     )
 

@@ -12,7 +12,8 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
-from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind
+from orchestra.objects.kinds.families import WebhookLike
 from orchestra.objects.selectors import selector_from
 
 # How long a wake waits until the pods that were put to sleep are being deleted. If it did not wait, a pod
@@ -128,7 +129,7 @@ def plan(observed: SleepObserved, memory: Memory, now_ns: int) -> SleepPlan:
     return SleepPlan(replace(memory, is_asking=True), Action.ASK, obstacle=obstacle)
 
 
-def reviews_wake(hook: UntypedObject, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
+def reviews_wake(hook: WebhookLike, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
     """Whether an admission webhook may see one of the writes by which a workload of this kind wakes."""
     updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
     written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]

@@ -8,9 +8,11 @@ from orchestra.objects.kinds import (
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
     VOLUME_ATTRIBUTES_CLASS,
-    UntypedObject,
+    ApiObject,
 )
 from orchestra.objects.volumes import ATTRIBUTES_PROTECTION
+from orchestra.pb import storage
+from orchestra.store.informer import latest
 
 
 class AttributesClassesReconciler:
@@ -30,10 +32,14 @@ class AttributesClassesReconciler:
         """Every class."""
         return [each.metadata.name for each in self._classes.list()]
 
-    def _class_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self.queue.add((old if new is None else new).metadata.name)
+    def _class_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        self.queue.add(latest(old, new).metadata.name)
 
-    def _user_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _user_changed(
+        self,
+        old: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
+        new: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
+    ) -> None:
         if old is not None and old.spec.volumeAttributesClassName:
             self.queue.add(old.spec.volumeAttributesClassName)
 

@@ -1,5 +1,7 @@
 """The binder: gives claims their volumes, and reclaims the volumes of deleted claims."""
 
+from collections.abc import Iterable
+
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
@@ -14,10 +16,11 @@ from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     ApiObject,
     Kind,
-    UntypedObject,
+    ObjectT,
 )
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
 from orchestra.pb import core, storage
+from orchestra.store.informer import latest
 from orchestra.store.volume_caches import VolumeCaches
 
 
@@ -46,7 +49,7 @@ class VolumesReconciler:
         """Every claim and every volume."""
         return [*map(key_of, self._caches.claims.list()), *map(key_of, self._caches.volumes.list())]
 
-    def _add(self, objects: list[UntypedObject]) -> None:
+    def _add(self, objects: Iterable[ApiObject]) -> None:
         for obj in objects:
             self.queue.add(key_of(obj))
 
@@ -62,12 +65,16 @@ class VolumesReconciler:
         for key in sorted(_open_claims(old) ^ _open_claims(new)):
             self.queue.add(key)
 
-    def _claim_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        claim = old if new is None else new
+    def _claim_changed(
+        self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
+    ) -> None:
+        claim = latest(old, new)
         self._add([claim, *self._caches.volumes_for(claim_key(claim))])
 
-    def _volume_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        volume = old if new is None else new
+    def _volume_changed(
+        self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
+    ) -> None:
+        volume = latest(old, new)
         self._add([volume, *self._caches.claims_for(volume.metadata.name)])
         if volume.spec.claimRef.name:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
@@ -145,7 +152,7 @@ class VolumesReconciler:
             claim = await self._stored(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
         return claim if claim is not None and claim.metadata.uid == reference.uid else None
 
-    async def _stored(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+    async def _stored(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Asks the store before an object counts as gone: the cache may lag behind."""
         try:
             return await self._objects.get(kind, namespace, name)

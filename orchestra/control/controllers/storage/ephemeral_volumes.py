@@ -5,7 +5,6 @@ from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_active
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
@@ -35,8 +34,10 @@ class EphemeralVolumesReconciler:
         if old is None and new is not None and self._lacking(new):
             self.queue.add(key_of(new))
 
-    def _claim_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        for pod in self._caches.pods_with(claim_key(old)) if new is None else ():
+    def _claim_changed(
+        self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
+    ) -> None:
+        for pod in self._caches.pods_with(claim_key(old)) if old is not None and new is None else ():
             self._pod_changed(None, pod)
 
     def _lacking(self, pod: core.Pod) -> list[core.Volume]:

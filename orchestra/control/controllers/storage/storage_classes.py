@@ -8,7 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, Outcome
 from orchestra.objects import volumes
-from orchestra.objects.kinds import STORAGE_CLASS, UntypedObject
+from orchestra.objects.kinds import STORAGE_CLASS
 from orchestra.objects.volumes.copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
 from orchestra.objects.volumes.matching import default_class
 from orchestra.pb import meta, storage
@@ -34,8 +34,8 @@ class StorageClassesReconciler:
         """The built-in classes."""
         return list(BUILT_IN)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        if new is None and old.metadata.name in BUILT_IN:
+    def _changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
+        if old is not None and new is None and old.metadata.name in BUILT_IN:
             self.queue.add(old.metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:

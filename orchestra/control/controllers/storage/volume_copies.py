@@ -24,13 +24,13 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 from orchestra.control.controllers.storage.plans.copies.planner import plan
 from orchestra.control.controllers.storage.volume_copy_inputs import Memory, VolumeSights, WhyUnplaced
 from orchestra.objects import volumes
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
+from orchestra.store.informer import latest
 
 log = get_logger("controllers.copies")
 
@@ -90,9 +90,11 @@ class VolumeCopiesReconciler:
                 self.queue.add(name + _STANDING_KEY)
                 memory.changed.set()
 
-    def _volume_changed(self, old: UntypedObject, new: UntypedObject) -> None:
-        self._wake((new or old).metadata.name)
-        if old is not None and COPIES in (new or old).metadata.annotations:
+    def _volume_changed(
+        self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
+    ) -> None:
+        self._wake(latest(old, new).metadata.name)
+        if old is not None and COPIES in latest(old, new).metadata.annotations:
             others = (*self._sights.linked(old)[1], *(self._sights.linked(new)[1] if new else ()))
             self._wake(*(each.metadata.name for each in others))
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from typing import Any
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -10,7 +11,7 @@ from orchestra.control.controllers.plans.pods import is_active
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff
 from orchestra.control.controllers.workloads.plans.backoff import NONE, BackoffState
-from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds import NODE
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
@@ -30,7 +31,7 @@ class PodBackoff:
         self,
         context: ControllerContext,
         dependents: Dependents[WorkloadObject, core.Pod],
-        wanted: Callable[[UntypedObject], int],
+        wanted: Callable[[Any], int],
         recorder: Recorder,
     ) -> None:
         self._nodes = context.informers.of(NODE)
@@ -45,7 +46,7 @@ class PodBackoff:
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
 
-    def of(self, owner: UntypedObject) -> BackoffState:
+    def of(self, owner: WorkloadObject) -> BackoffState:
         """The present state of an owner. One that wants no pods starts afresh."""
         uid = owner.metadata.uid
         now_ns = self._clock.monotonic_ns()
@@ -64,13 +65,13 @@ class PodBackoff:
             self._states[uid] = state
         return state
 
-    def hold(self, owner: UntypedObject, count: int) -> None:
+    def hold(self, owner: WorkloadObject, count: int) -> None:
         """Stores how many pods the plan holds back: fewer than before if the owner was scaled down."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)
 
-    def next_ns(self, owner: UntypedObject) -> int | None:
+    def next_ns(self, owner: WorkloadObject) -> int | None:
         """When to reconcile the owner again because of its back-off; monotonic."""
         return backoff.next_ns(self._states.get(owner.metadata.uid, NONE))
 
@@ -94,7 +95,7 @@ class PodBackoff:
                 # No event will discard it: the cache has shown the end already.
                 self._deleting.discard(metadata.uid)
 
-    def _owner_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _owner_changed(self, old: WorkloadObject | None, new: WorkloadObject | None) -> None:
         if old is None or self._context.is_waiting:
             return
         if new is None:
@@ -115,7 +116,7 @@ class PodBackoff:
         if owner is not None:
             self._ended(owner, new if new is not None else old)
 
-    def _ended(self, owner: UntypedObject, pod: core.Pod) -> None:
+    def _ended(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Counts the pod if it has ended early, and records an event when the owner begins to wait."""
         node = self._nodes.get("", pod.spec.nodeName) if pod.spec.nodeName else None
         if not backoff.ended_early(pod, node, self._clock.wall_ns()):

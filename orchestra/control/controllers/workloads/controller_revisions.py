@@ -8,7 +8,7 @@ from orchestra.control.controllers.framework.writes import OwnWrites, unless_gon
 from orchestra.control.controllers.plans.ownership import claim
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans.controller_revisions import present, surplus
-from orchestra.objects.kinds import CONTROLLER_REVISION, Kind, UntypedObject
+from orchestra.objects.kinds import CONTROLLER_REVISION, Kind
 from orchestra.objects.workloads.controller_revisions import in_order
 from orchestra.pb import apps
 
@@ -28,7 +28,7 @@ class History:
         # The informer of revisions. The controller lists it among its informers, and passes it to `seen()`.
         self.cache = self._dependents.cache
 
-    async def ensure(self, owner: UntypedObject) -> list[apps.ControllerRevision]:
+    async def ensure(self, owner: apps.StatefulSet | apps.DaemonSet) -> list[apps.ControllerRevision]:
         """Makes sure that the owner's template has the newest revision, and returns all, oldest first.
 
         That revision is found, renumbered or created. Nothing is written for an owner that is being deleted.
@@ -46,7 +46,10 @@ class History:
         return [*(r for r in history if r.metadata.name != newest.metadata.name), newest]
 
     async def truncate(
-        self, owner: UntypedObject, history: Sequence[apps.ControllerRevision], in_use: Container[str]
+        self,
+        owner: apps.StatefulSet | apps.DaemonSet,
+        history: Sequence[apps.ControllerRevision],
+        in_use: Container[str],
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 

@@ -19,7 +19,6 @@ from orchestra.control.controllers.framework.writes import (
 from orchestra.control.controllers.plans.pods import PodActions, condition
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
@@ -64,7 +63,7 @@ class PodControl:
         self._backoff = backoff
         self._recorder = recorder
 
-    async def apply(self, owner: UntypedObject, actions: PodActions) -> PodChanges:
+    async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Carries out the actions. The caller writes the status first, then raises the error of the result.
 
         Raises: Conflict when a pod cannot be adopted.
@@ -80,7 +79,7 @@ class PodControl:
             changes.error = error
         return changes
 
-    async def _create(self, owner: UntypedObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
+    async def _create(self, owner: WorkloadObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
         """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
         key = key_of(owner)
         start = 0
@@ -114,7 +113,7 @@ class PodControl:
                 raise error
             start, size = start + size, min(size * 2, CREATES_AT_ONCE)
 
-    async def _delete(self, owner: UntypedObject, pod: core.Pod, changes: PodChanges) -> None:
+    async def _delete(self, owner: WorkloadObject, pod: core.Pod, changes: PodChanges) -> None:
         try:
             deleted = await unless_gone(self._delete_own(owner, pod))
         except ApiError as error:
@@ -130,18 +129,18 @@ class PodControl:
             changes.terminating.append(last)
         self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
-    async def _delete_own(self, owner: UntypedObject, pod: core.Pod) -> tuple[core.Pod, bool]:
+    async def _delete_own(self, owner: WorkloadObject, pod: core.Pod) -> tuple[core.Pod, bool]:
         with self._backoff.deletion(pod) if self._backoff is not None else nullcontext():
             return await self._writes.delete(key_of(owner), pod)
 
-    async def _remove(self, owner: UntypedObject, pod: core.Pod) -> None:
+    async def _remove(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Removes a finished pod. It needs no grace period."""
         deleted = await unless_gone(self._writes.delete(key_of(owner), pod, grace_seconds=0))
         # Of Kubernetes' controllers, only these two delete the pods that have finished.
         if deleted is not None and isinstance(owner, apps.StatefulSet | apps.DaemonSet):
             self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
-    async def _reset_ready(self, owner: UntypedObject, pod: core.Pod) -> None:
+    async def _reset_ready(self, owner: WorkloadObject, pod: core.Pod) -> None:
         now_ns = self._clock.wall_ns()
 
         def change(live: core.Pod) -> bool:
@@ -154,14 +153,14 @@ class PodControl:
         await unless_gone(self._writes.mutate(key_of(owner), pod, change, subresource="status"))
 
 
-def success_message(verb: str, owner: UntypedObject, pod: UntypedObject) -> str:
+def success_message(verb: str, owner: WorkloadObject, pod: core.Pod) -> str:
     """Returns the message of the event for a write of a pod, in Kubernetes' words."""
     if isinstance(owner, apps.StatefulSet):
         return f"{verb} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} successful"
     return f"{verb.capitalize()}d pod: {pod.metadata.name}"
 
 
-def failure_message(verb: str, owner: UntypedObject, pod: UntypedObject, error: BaseException) -> str:
+def failure_message(verb: str, owner: WorkloadObject, pod: core.Pod, error: BaseException) -> str:
     """Returns the message of the event for a failed write of a pod, in Kubernetes' words."""
     if isinstance(owner, apps.StatefulSet):
         return f"{verb} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} failed error: {error}"

@@ -37,9 +37,9 @@ from orchestra.objects.kinds import (
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     Kind,
-    UntypedObject,
 )
 from orchestra.objects.kinds.families import ReplicaSetLike
+from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER
 
 _COMPONENTS: Mapping[Kind, str] = {
@@ -100,7 +100,7 @@ class ReplicasReconciler:
         available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
 
-    async def _observe(self, owner: UntypedObject, held: int) -> ReplicasObserved:
+    async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         if (counted := self._census.of(owner.metadata.uid, replica_sets.PODS_A_STEP)) is not None:
             alike, inactive = counted
             if replica_sets.needs_only_counts(owner, alike) and not self._dependents.orphans_for(owner):
@@ -110,14 +110,14 @@ class ReplicasReconciler:
         related = await self._related(owner) if len(pods) > replica_sets.wanted_replicas(owner) else None
         return ReplicasObserved(owner, pods, related, held)
 
-    async def _pods_of(self, owner: UntypedObject) -> list[UntypedObject]:
+    async def _pods_of(self, owner: ReplicaSetLike) -> list[core.Pod]:
         """The pods that an owner controls. Many are read in slices, because they may need decoding."""
         uid = owner.metadata.uid
         if self._pods.count_in(BY_CONTROLLER, uid) <= replica_sets.PODS_A_STEP:
             return self._pods.by_index(BY_CONTROLLER, uid)
         return [pod async for pod in self._pods.each_in(BY_CONTROLLER, uid)]
 
-    async def _related(self, owner: UntypedObject) -> dict[str, int] | None:
+    async def _related(self, owner: ReplicaSetLike) -> dict[str, int] | None:
         """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""
         controller = controller_of(owner.metadata)
         if self._kind is not REPLICA_SET or controller is None or controller.kind != DEPLOYMENT.kind:
@@ -132,7 +132,7 @@ class ReplicasReconciler:
 
     async def _write_status(
         self,
-        owner: UntypedObject,
+        owner: ReplicaSetLike,
         plan: ReplicasPlan,
         changes: PodChanges,
         failure: ReplicaFailure | None,
@@ -154,7 +154,9 @@ class ReplicasReconciler:
         if is_changed:
             await self._writes.write_status(key, owner, status)
 
-    def _can_wait(self, owner: UntypedObject, status: UntypedObject) -> bool:
+    def _can_wait(
+        self, owner: ReplicaSetLike, status: apps.ReplicaSetStatus | core.ReplicationControllerStatus
+    ) -> bool:
         """Whether a new status has only other counts, and no rollout goes by them."""
         controller = controller_of(owner.metadata)
         sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound
-from orchestra.objects.kinds import SECRET, UntypedObject
+from orchestra.objects.kinds import SECRET
 from orchestra.objects.network.https import AUTHORITY_SECRET, HOME_DOMAINS
 from orchestra.pb import core, meta
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
@@ -25,7 +25,7 @@ class HomeAuthority(NamedTuple):
     domains: list[str]
 
 
-async def _kept(objects: ObjectStore, name: str, make: Callable[[], Mapping[str, bytes]]) -> UntypedObject:
+async def _kept(objects: ObjectStore, name: str, make: Callable[[], Mapping[str, bytes]]) -> core.Secret:
     """Reads a Secret, which it creates first if it is missing. Of two masters that do, one wins."""
     try:
         return await objects.get(SECRET, SYSTEM_NAMESPACE, name)
@@ -63,7 +63,7 @@ async def home_authority(objects: ObjectStore) -> HomeAuthority:
 async def account_key(objects: ObjectStore) -> bytes:
     """The key of the cluster's ACME account, which the first call makes. Raises: ApiError."""
     secret = await _kept(objects, ACCOUNT_SECRET, lambda: {"tls.key": new_key()})
-    key: bytes = secret.data.get("tls.key", b"")
+    key = secret.data.get("tls.key", b"")
     try:
         load_private(key)
     except BadRequest as error:

@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.units import NS_PER_SECOND
@@ -15,8 +15,9 @@ from orchestra.control.edge.certificates.issuer import Keeper
 from orchestra.control.edge.certificates.requesters import Asker, Askers, Ref
 from orchestra.control.edge.certificates.status import StandingsReconciler
 from orchestra.control.edge.context import Edge
-from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, Kind, UntypedObject
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, ApiObject, Kind
 from orchestra.objects.network import gateways, ingress_classes
+from orchestra.pb import custom
 from orchestra.store.informer import Informer
 
 _WORKERS: Final = 4
@@ -24,8 +25,8 @@ _GATEWAY = "Gateway"
 _GATEWAY_CLASS = "GatewayClass"
 
 
-def _spec(obj: UntypedObject | None) -> dict[str, object]:
-    spec = None if obj is None else json.loads(obj.content or b"{}").get("spec")
+def _spec(obj: ApiObject | None) -> dict[str, object]:
+    spec = None if obj is None else json.loads(cast("custom.CustomObject", obj).content or b"{}").get("spec")
     return spec if isinstance(spec, dict) else {}
 
 
@@ -104,7 +105,7 @@ class _Follower:
         await self._read_changed()
         tasks.start("follower", self._run)
 
-    def _object_changed(self, kind: str, old: UntypedObject, new: UntypedObject | None) -> None:
+    def _object_changed(self, kind: str, old: ApiObject, new: ApiObject | None) -> None:
         members = kind.removesuffix("Class")
         if kind == members:
             changed = [old if new is None else new]
@@ -127,8 +128,8 @@ class _Follower:
             await asyncio.sleep(0)
         self._has_changes.clear()
 
-    def _wishes(self, ref: Ref, obj: UntypedObject) -> desired_certificates.Wishes:
-        if ref.kind == INGRESS.kind:
+    def _wishes(self, ref: Ref, obj: ApiObject) -> desired_certificates.Wishes:
+        if isinstance(obj, INGRESS.message):
             served = ingress_classes.served_names(self._ingress_classes.list())
             return desired_certificates.of_ingress(obj, ingress_classes.class_of(obj) in served)
         spec = _spec(obj)

@@ -28,12 +28,12 @@ from orchestra.control.edge.certificates.ca_secrets import HomeAuthority, home_a
 from orchestra.control.edge.certificates.plan import Held, Wanted
 from orchestra.control.edge.certificates.requesters import Askers, SecretKey
 from orchestra.control.edge.context import Edge
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, Standing, is_at_home
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
+from orchestra.store.informer import latest
 
 log = get_logger("certificates")
 
@@ -103,9 +103,9 @@ class Keeper:
         self._retried.add(key)
         self.queue.add(key)
 
-    def secret_changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
         """A handler for the Secrets' informer."""
-        its = (old if new is None else new).metadata
+        its = latest(old, new).metadata
         key = its.namespace, its.name
         if key == (SYSTEM_NAMESPACE, AUTHORITY_SECRET):
             self._change_all()
@@ -218,7 +218,8 @@ class Keeper:
         if secret is not None and secret.immutable:
             return "the Secret is immutable, so its certificate cannot be renewed: delete it"
         if hosts > desired_certificates.CERTIFICATE_HOSTS_MAX:
-            return f"a certificate has at most {desired_certificates.CERTIFICATE_HOSTS_MAX} hosts: use more Secrets"
+            limit = desired_certificates.CERTIFICATE_HOSTS_MAX
+            return f"a certificate has at most {limit} hosts: use more Secrets"
         if issuer == ACME and self._orders is None:
             return "ACME is off, because the leading master has --acme-directory=off"
         return ""

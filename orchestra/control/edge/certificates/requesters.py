@@ -8,7 +8,7 @@ from orchestra.base.records import dataclass
 from orchestra.control.edge.certificates.desired_certificates import Wishes
 from orchestra.control.edge.certificates.rate_limits import DAY, NOTHING, Changes, Record, Records
 from orchestra.control.edge.route_table import Table, wildcard_over
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.https import RETRY, STANDINGS
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
@@ -35,7 +35,7 @@ class Ref(NamedTuple):
 class Asker:
     """An Ingress or a Gateway, also one that asks for nothing."""
 
-    obj: UntypedObject
+    obj: ApiObject
     wishes: Wishes
 
 

@@ -32,7 +32,8 @@ from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
 from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.status_writer import OWN_CLASS, StatusReconciler, own_class, service_name
 from orchestra.control.edge.tls_secrets import Checked
-from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
+from orchestra.pb import core, custom
 from orchestra.store.informer import Informer, latest
 
 log = get_logger("gateways")
@@ -53,7 +54,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 class _Planning:
     """Tells a planner of each change, and lets it take one step at a time."""
 
-    def __init__(self, edge: Edge, caches: Mapping[str, Informer]) -> None:
+    def __init__(self, edge: Edge, caches: Mapping[str, Informer[custom.CustomObject]]) -> None:
         self._edge = edge
         self._caches = caches
         self._services = edge.context.informers.of(SERVICE)
@@ -71,8 +72,9 @@ class _Planning:
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
-        shared: tuple[Informer, ...] = (self._namespaces, edge.secrets.informer, *edge.services.informers)
-        for cache in (*self._caches.values(), *shared):
+        shared = (self._namespaces, edge.secrets.informer, *edge.services.informers)
+        caches: tuple[Informer, ...] = (*self._caches.values(), *shared)
+        for cache in caches:
             await cache.synced.wait()
         edge.gateway_caches = self._caches
         with ExitStack() as stack:
@@ -165,7 +167,9 @@ class _Planning:
         secrets = self._edge.secrets
         return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
 
-    def _object_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _object_changed(
+        self, kind: str, old: custom.CustomObject | None, new: custom.CustomObject | None
+    ) -> None:
         ref = _ref(kind, old, new)
         if kind == GATEWAY and old is None:
             self._by_service[ref.namespace, service_name(ref.name)] = ref
@@ -177,10 +181,10 @@ class _Planning:
         elif kind not in (GRANT, TLS_POLICY):
             self._queue.add(ref)
 
-    def _built_in_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _built_in_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
         self._changed(_ref(kind, old, new))
 
-    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         if old is None or new is None or old.spec != new.spec:
             self._built_in_changed("Service", old, new)
 
@@ -213,9 +217,9 @@ class _Planning:
             self._queue.add(Ref(*words))
 
 
-def _ref(kind: str, old: UntypedObject | None, new: UntypedObject | None) -> Ref:
+def _ref(kind: str, old: ApiObject | None, new: ApiObject | None) -> Ref:
     return Ref(kind, *key_of(latest(old, new)))
 
 
-def _planned_part(obj: UntypedObject) -> tuple[int, dict[str, str]]:
+def _planned_part(obj: ApiObject) -> tuple[int, dict[str, str]]:
     return obj.metadata.generation, dict(obj.metadata.annotations)

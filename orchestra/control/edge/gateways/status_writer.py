@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, Invalid
@@ -20,11 +20,11 @@ from orchestra.control.edge.gateways.plans.inputs import GATEWAY, GATEWAY_CLASS,
 from orchestra.control.edge.gateways.plans.planner import Planner
 from orchestra.control.edge.gateways.plans.programmed import Observed, next_change, reach_of
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.kinds import SERVICE, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import SERVICE, Kind, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
 from orchestra.objects.network.gateways import CLASS, CONTROLLER, GROUP
 from orchestra.objects.times import format_seconds
-from orchestra.pb import core, meta
+from orchestra.pb import core, custom, meta
 from orchestra.store.informer import Informer
 
 OWN_CLASS: Final = Ref(GATEWAY_CLASS, "", CLASS)
@@ -34,7 +34,7 @@ _COOLDOWN_NS: Final = NS_PER_SECOND // 10
 _RETRY_NS: Final = 10 * NS_PER_SECOND
 
 
-def own_class(kind: Kind[Any]) -> UntypedObject:
+def own_class(kind: Kind[custom.CustomObject]) -> custom.CustomObject:
     """The GatewayClass that every cluster with the definitions has."""
     made = kind.new()
     made.apiVersion = f"{GROUP}/v1"
@@ -71,7 +71,11 @@ class StatusReconciler:
     """Its keys are classes, Gateways and routes. `caches` has the informer of each kind that is defined."""
 
     def __init__(
-        self, edge: Edge, planner: Planner, caches: Mapping[str, Informer], queue: WorkQueue[Ref]
+        self,
+        edge: Edge,
+        planner: Planner,
+        caches: Mapping[str, Informer[custom.CustomObject]],
+        queue: WorkQueue[Ref],
     ) -> None:
         self.queue = queue
         self.informers = edge.services.informers
@@ -107,7 +111,7 @@ class StatusReconciler:
             await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
         return DONE
 
-    async def _keep_class(self, key: Ref, obj: UntypedObject, now: str) -> None:
+    async def _keep_class(self, key: Ref, obj: custom.CustomObject, now: str) -> None:
         if (plan := self._planner.classes.get(key)) is None:
             return
         status = partial(statuses.class_status, plan=plan, now=now)
@@ -117,7 +121,7 @@ class StatusReconciler:
             # In the experimental channel of release 1.1, features are plain strings.
             await self._write(obj, lambda before: {"conditions": status(before)["conditions"]})
 
-    async def _keep_gateway(self, key: Ref, obj: UntypedObject | None, now: str) -> Outcome:
+    async def _keep_gateway(self, key: Ref, obj: custom.CustomObject | None, now: str) -> Outcome:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
             # The definition's default says that the Gateway waits for a controller.
@@ -143,7 +147,7 @@ class StatusReconciler:
             delays_ns.append(change * NS_PER_SECOND - now_ns)
         return Outcome(min(delays_ns, default=None), _COOLDOWN_NS)
 
-    def _is_orphaned(self, key: Ref, obj: UntypedObject) -> bool:
+    def _is_orphaned(self, key: Ref, obj: custom.CustomObject) -> bool:
         """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""
         service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
         if service is None or not is_ours(service):
@@ -160,10 +164,10 @@ class StatusReconciler:
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:
             return error.message
 
-    async def _write(self, obj: UntypedObject, status: Callable[[Json], Json]) -> None:
+    async def _write(self, obj: custom.CustomObject, status: Callable[[Json], Json]) -> None:
         """Replaces a status by what `status` makes of it, unless that is the same."""
 
-        def change(live: UntypedObject) -> bool:
+        def change(live: custom.CustomObject) -> bool:
             content = content_of(live)
             before = content.get("status", {})
             content["status"] = status(before)
@@ -179,6 +183,6 @@ class StatusReconciler:
             )
 
 
-def _status(obj: UntypedObject) -> Json:
+def _status(obj: custom.CustomObject) -> Json:
     found: Json = content_of(obj).get("status", {})
     return found

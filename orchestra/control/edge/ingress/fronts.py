@@ -10,7 +10,7 @@ from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.translation import HTTP, HTTPS
 from orchestra.control.edge.route_table import Routes
 from orchestra.control.edge.tls_secrets import Checked, check
-from orchestra.objects.kinds import SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import SERVICE_CIDR, ApiObject
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.security.pki.certificates import self_signed
@@ -88,7 +88,7 @@ class FrontsReconciler:
         else:
             self._edge.table.remove(_SOURCE)
 
-    def _secret_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _secret_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
                 self._spare = _new_secret()
@@ -96,7 +96,7 @@ class FrontsReconciler:
             self.put()
             self.queue.add(SECRET_KEY)
 
-    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """A user's Service of the same name may be gone."""
         if new is None and old is not None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)
@@ -125,5 +125,9 @@ class FrontsReconciler:
         secret = self._edge.secrets.informer.get(*SECRET_KEY)
         if self._is_needed and secret is None:
             await self._edge.context.objects.create(self._spare)
-        elif self._is_needed and isinstance(why := self._edge.secrets.load(*SECRET_KEY), str):
+        elif (
+            self._is_needed
+            and secret is not None
+            and isinstance(why := self._edge.secrets.load(*SECRET_KEY), str)
+        ):
             self._recorder.record(secret, "Warning", "InvalidCertificate", why)

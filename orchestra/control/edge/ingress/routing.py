@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
@@ -23,7 +23,7 @@ from orchestra.control.edge.ingress.translation import (
     translate,
 )
 from orchestra.control.edge.tls_secrets import Checked
-from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, UntypedObject
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE
 from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.pb import networking
 from orchestra.store.informer import latest
@@ -89,7 +89,7 @@ class RoutingReconciler:
         """The Ingresses that the table lacks."""
         return list(self._behind)
 
-    def _ingress_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
         if (
             old is None
             or new is None
@@ -98,14 +98,16 @@ class RoutingReconciler:
         ):
             self.queue.add(key_of(latest(old, new)))
 
-    def _class_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _class_changed(
+        self, old: networking.IngressClass | None, new: networking.IngressClass | None
+    ) -> None:
         served = served_names(self._classes.list())
         changed, self._served_classes = served ^ self._served_classes, served
         for ingress in self._ingresses.list() if changed else ():
             if class_of(ingress) in changed:
                 self.queue.add(key_of(ingress))
 
-    def _needed_changed(self, kind: str, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _needed_changed(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == "secret" or old is None or new is None or old.spec != new.spec:
             self._again(self._dependents.get((kind, *key_of(latest(old, new))), ()))
 

@@ -23,7 +23,7 @@ from orchestra.control.edge.ingress.translation import (
 )
 from orchestra.control.edge.proxies import Serving
 from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, Loss
-from orchestra.objects.kinds import INGRESS, SERVICE, UntypedObject
+from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import latest
@@ -155,13 +155,13 @@ class StatusReconciler:
             return ()
         return self._wanted(key, served, self._reach or Reach(networking.IngressStatus(), ())).problems
 
-    def _ingress_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
         # An emptied status is written again. Any other stays until the next sweep, so that two controllers
         # that both serve an Ingress do not fight over it.
         if new is not None and not new.status.loadBalancer.ingress and key_of(new) in self._served:
             self.queue.add(key_of(new))
 
-    def _service_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         if key_of(latest(old, new)) == SERVICE_KEY:
             self._look()
 

@@ -15,7 +15,7 @@ from orchestra.control.insight.history.field_diff import changed_fields
 from orchestra.control.insight.refs import Name, controller_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Operation, Plugin, Request
@@ -43,7 +43,7 @@ class _Change(NamedTuple):
     subject: Name
     owner: Name | None
     # The object before and after an update, if they are to be compared.
-    versions: tuple[UntypedObject, UntypedObject] | None
+    versions: tuple[ApiObject, ApiObject] | None
 
 
 class Changes(Plugin):
@@ -66,7 +66,7 @@ class Changes(Plugin):
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return kind not in _ROUTINE and subresource not in _ROUTINE_PARTS
 
-    def stored(self, request: Request, obj: UntypedObject) -> None:
+    def stored(self, request: Request, obj: ApiObject) -> None:
         user = CALLER.get().user
         if user.node:
             return
@@ -82,7 +82,7 @@ class Changes(Plugin):
             versions = None
         else:
             reason = "Changed"
-            versions = (request.old, obj) if self._may_compare() else None
+            versions = (request.existing, obj) if self._may_compare() else None
         now_ns = self._clock.wall_ns()
         revision = int(obj.metadata.resourceVersion or 0)
         self._noted.append(

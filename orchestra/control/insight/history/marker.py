@@ -11,7 +11,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.storage import History
 from orchestra.control.insight.refs import Name, application_of, controller_of
 from orchestra.objects import kinds
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.workloads.rollouts import ROLLED_OUT, progress_of
@@ -69,7 +70,7 @@ class Marker:
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    def _mark(self, type_: pb.Mark.Type.ValueType, obj: UntypedObject, reason: str, text: str) -> None:
+    def _mark(self, type_: pb.Mark.Type.ValueType, obj: ApiObject | None, reason: str, text: str) -> None:
         mark = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
         if obj is not None:
             mark.subject.CopyFrom(Name.of(obj).ref)
@@ -115,7 +116,7 @@ class Marker:
         elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
             self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
-    def _workload_changed(self, old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def _workload_changed(self, old: RevisionedObject | None, new: RevisionedObject | None) -> None:
         if old is None or new is None:
             if old is not None:
                 self._rolling.pop(old.metadata.uid, None)

@@ -25,7 +25,7 @@ from orchestra.control.insight.sources import Sources
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.findings.certificates import standing_finding
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.network.exposing import addresses_of
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 from orchestra.objects.network.https import asked_issuer, read_standings
@@ -103,10 +103,10 @@ class EntryChecks:
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
 
-    async def check(self, obj: UntypedObject) -> Entry:
+    async def check(self, obj: ApiObject) -> Entry:
         """Checks an object for whose kind `is_entry` holds."""
         try:
-            if kind_of(obj) is kinds.INGRESS:
+            if isinstance(obj, kinds.INGRESS.message):
                 entry = self._ingress(obj)
             elif kind_of(obj).kind == GATEWAY:
                 entry = (await self._gateway(obj)).entry
@@ -120,7 +120,7 @@ class EntryChecks:
         entry.observations = worst_first(entry.observations)
         return entry
 
-    def _is_younger(self, obj: UntypedObject, age_ns: int) -> bool:
+    def _is_younger(self, obj: ApiObject, age_ns: int) -> bool:
         return self._now_ns < time_ns(obj.metadata.creationTimestamp) + age_ns
 
     def _ingress(self, ingress: networking.Ingress) -> Entry:
@@ -160,7 +160,7 @@ class EntryChecks:
             entry.observations.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
         return entry
 
-    def _ordered_certificates(self, obj: UntypedObject) -> Iterator[Observation]:
+    def _ordered_certificates(self, obj: ApiObject) -> Iterator[Observation]:
         """Yields the problems of the certificates that Orchestra is asked to get for an object."""
         now = self._now_ns // NS_PER_SECOND
         if asked_issuer(obj.metadata.annotations):
@@ -170,7 +170,7 @@ class EntryChecks:
                     text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
                     yield Observation(state, text, advice=sentence(finding.remedy))
 
-    def _failed(self, obj: UntypedObject, status: Json, types: Sequence[str]) -> Observation | None:
+    def _failed(self, obj: ApiObject, status: Json, types: Sequence[str]) -> Observation | None:
         """Returns the first of some conditions that is false for the present generation, or None."""
         conditions = {each["type"]: each for each in status.get("conditions", ())}
         for condition in filter(None, map(conditions.get, types)):
@@ -188,7 +188,7 @@ class EntryChecks:
                 return Observation(pb.BAD, text)
         return None
 
-    async def _gateway(self, obj: UntypedObject) -> _Gateway:
+    async def _gateway(self, obj: ApiObject) -> _Gateway:
         content = content_of(obj)
         spec = content["spec"]
         status = content.get("status", {})
@@ -221,7 +221,7 @@ class EntryChecks:
         entry.observations = [*general, *of_listeners, *self._ordered_certificates(obj)]
         return _Gateway(entry, listeners, general)
 
-    def _listener(self, gateway: UntypedObject, given: Json, status: Json, *, is_ours: bool) -> _Listener:
+    def _listener(self, gateway: ApiObject, given: Json, status: Json, *, is_ours: bool) -> _Listener:
         name = str(given["name"])
         hostname = str(given.get("hostname", ""))
         if (failed := self._failed(gateway, status, ("Accepted", "Programmed", "ResolvedRefs"))) is not None:
@@ -257,7 +257,7 @@ class EntryChecks:
                 self._gateways[key] = None
         return self._gateways[key]
 
-    async def _route(self, obj: UntypedObject) -> Entry:
+    async def _route(self, obj: ApiObject) -> Entry:
         content = content_of(obj)
         name = Name.of(obj)
         spec = content["spec"]
@@ -314,7 +314,7 @@ class EntryChecks:
             ]
         return entry
 
-    def _of_rules(self, route: UntypedObject, entry: Entry, status: Json) -> Iterator[Observation]:
+    def _of_rules(self, route: ApiObject, entry: Entry, status: Json) -> Iterator[Observation]:
         """Yields what an accepted route's status says against its rules."""
         conditions = {each["type"]: each for each in status.get("conditions", ())}
         if (unresolved := self._failed(route, status, ("ResolvedRefs",))) is not None:
@@ -335,7 +335,7 @@ def _text_of(condition: Json) -> str:
     return sentence(str(condition.get("message") or condition["reason"])[:_MESSAGE_CHARS_MAX])
 
 
-def _holds(obj: UntypedObject, status: Json, condition_type: str) -> bool:
+def _holds(obj: ApiObject, status: Json, condition_type: str) -> bool:
     """Whether a condition is true for the object's present generation."""
     wanted = condition_type, "True", obj.metadata.generation
     return any(

@@ -24,8 +24,8 @@ from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
 from orchestra.control.insight.sources import Sources
 from orchestra.control.scheduling.advice.formatting import counted
 from orchestra.objects import kinds
-from orchestra.objects.kinds import UntypedObject, kind_of
-from orchestra.objects.kinds.families import WorkloadObject
+from orchestra.objects.kinds import kind_of
+from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -58,7 +58,7 @@ SAMPLE_MAX: Final = 8
 # At most so many of a Service's pods are judged, and so many of its ports are checked.
 _PODS_MAX: Final = 500
 _PORTS_MAX: Final = 1000
-_WORKLOADS: Final[tuple[kinds.Kind[WorkloadObject], ...]] = (
+_WORKLOADS: Final[tuple[kinds.Kind[RevisionedObject], ...]] = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,
     kinds.DAEMON_SET,
@@ -298,7 +298,7 @@ class ServiceChecks:
             pb.BUSY if is_recent else pb.BAD, text, needs, advice, line, is_recent, Cause.SELECTOR
         )
 
-    async def _workloads_of(self, service: core.Service) -> list[UntypedObject]:
+    async def _workloads_of(self, service: core.Service) -> list[RevisionedObject]:
         """Returns the first workloads whose pods a Service would select."""
         namespace = service.metadata.namespace
         if (index := self._workloads.get(namespace)) is None:
@@ -313,7 +313,9 @@ class ServiceChecks:
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
             found = (
-                self._informers.find(cast("kinds.Kind[WorkloadObject]", each.workload), namespace, each.name)
+                self._informers.find(
+                    cast("kinds.Kind[RevisionedObject]", each.workload), namespace, each.name
+                )
                 if each.workload
                 else None
             )
@@ -334,7 +336,7 @@ def _spread(items: Sequence[T]) -> list[T]:
     return [items[index * len(items) // count] for index in range(count)]
 
 
-def _without_pods(workloads: Sequence[UntypedObject]) -> Observation:
+def _without_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     """Explains a Service whose selector fits these workloads, although none of them has a pod."""
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = Name.of(workload)

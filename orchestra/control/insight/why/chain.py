@@ -7,7 +7,7 @@ Services.
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
@@ -23,14 +23,15 @@ from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
 from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
+from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.revisions import newest_of, revision_of
 from orchestra.objects.workloads.rollouts import progress_of
-from orchestra.pb import core
+from orchestra.pb import apps, batch, core, storage
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
@@ -57,9 +58,9 @@ class Chain:
         self._now_ns = objects.clock.wall_ns()
         self._steps: list[pb.Step] = []
 
-    async def explain(self, obj: UntypedObject) -> pb.Explanation:
+    async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
-        explainers: dict[Kind, Callable[[UntypedObject, int], Awaitable[None]]] = {
+        explainers: dict[Kind, Callable[[Any, int], Awaitable[None]]] = {
             **dict.fromkeys(WORKLOADS, self._workload),
             kinds.POD: self._pod,
             kinds.NODE: self._node,
@@ -69,15 +70,15 @@ class Chain:
             await explainer(obj, 0)
         return pb.Explanation(steps=self._steps)
 
-    async def _visible(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+    async def _visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         return self._find(kind, namespace, name) if await self._rights.lists(kind, namespace) else None
 
-    async def _made_by(self, owner: UntypedObject, kind: Kind) -> list[UntypedObject]:
+    async def _made_by(self, owner: ApiObject, kind: Kind[ObjectT]) -> list[ObjectT]:
         if not await self._rights.lists(kind, owner.metadata.namespace):
             return []
         return [each async for each in self._informers.of(kind).each_in(BY_CONTROLLER, owner.metadata.uid)]
 
-    async def _events(self, obj: UntypedObject) -> list[pb.Mark]:
+    async def _events(self, obj: ApiObject) -> list[pb.Mark]:
         """Returns an object's warnings and the scheduler's hint, the newest first."""
         namespace = obj.metadata.namespace or "default"
         if not await self._rights.lists(kinds.EVENT, namespace):
@@ -89,7 +90,7 @@ class Chain:
             (it for it in marks if it.warning or it.reason == NEAREST_NODE), key=lambda it: -it.time
         )
 
-    async def _add(self, obj: UntypedObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
+    async def _add(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
         step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNWELL:
@@ -107,14 +108,14 @@ class Chain:
             judged.append((pod, health.of_pod(pod, self._now_ns)))
         return judged
 
-    async def _workload(self, obj: UntypedObject, depth: int) -> None:
+    async def _workload(self, obj: WorkloadOrCronJob, depth: int) -> None:
         kind = kind_of(obj)
-        part_kinds: dict[Kind, Kind] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
+        part_kinds: dict[Kind, Kind[Any]] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
         part = part_kinds.get(kind)
-        parts = await self._made_by(obj, part) if part else [obj]
+        parts: list[Any] = await self._made_by(obj, part) if part else [obj]
         pods = {each.metadata.uid: await self._judged(await self._made_by(each, kinds.POD)) for each in parts}
         counts: Counter[int] = Counter(verdict.state for judged in pods.values() for _, verdict in judged)
-        if kind not in (kinds.JOB, kinds.CRON_JOB) and not any(pods.values()):
+        if not isinstance(obj, (batch.Job, batch.CronJob)) and not any(pods.values()):
             # The caller may not see the pods, so the workload's own count stands for them.
             counts[pb.WELL] = progress_of(obj).available
         verdict = health.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
@@ -124,8 +125,8 @@ class Chain:
         if part is None:
             await self._pods(pods[obj.metadata.uid], depth + 1)
             return
-        newest = newest_of(obj, parts) if kind is kinds.DEPLOYMENT else health.last_ended(parts)
-        if kind is kinds.DEPLOYMENT and obj.spec.paused:
+        newest = newest_of(obj, parts) if isinstance(obj, apps.Deployment) else health.last_ended(parts)
+        if isinstance(obj, apps.Deployment) and obj.spec.paused:
             step.advice.add(text="Resume it.", commands=[command("rollout resume", Name.of(obj))])
         elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None:
             text = "If the new revision is at fault, go back to the one before."
@@ -193,10 +194,10 @@ class Chain:
     def _missing(self, name: Name, depth: int) -> None:
         self._steps.append(pb.Step(depth=depth, ref=name.ref, state=pb.BAD, text="It does not exist."))
 
-    def _volume_of(self, claim: UntypedObject) -> UntypedObject | None:
+    def _volume_of(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolume | None:
         return self._find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
 
-    async def _claim(self, claim: UntypedObject, depth: int) -> None:
+    async def _claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
         if state == pb.IDLE:
@@ -225,21 +226,20 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
         step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
 
 
-def _workload_text(obj: UntypedObject, verdict: health.Verdict, ready: int) -> str:
-    kind = kind_of(obj)
-    if kind is kinds.JOB and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
+def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) -> str:
+    if isinstance(obj, batch.Job) and verdict.state == pb.BAD and (end := jobs.end_of(obj)) is not None:
         return f"It has failed. {sentence(end.message or end.reason)}"
-    if kind in (kinds.JOB, kinds.CRON_JOB) or verdict.state in (pb.IDLE, pb.LEAVING):
+    if isinstance(obj, (batch.Job, batch.CronJob)) or verdict.state in (pb.IDLE, pb.LEAVING):
         return f"{verdict.status}."
     wanted = progress_of(obj).wanted
     updated = health.updated_pods(obj)
-    who = f"Revision {revision_of(obj)}" if kind is kinds.REPLICA_SET and revision_of(obj) else "It"
+    who = f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
     parts = [
         f"{who} wants {counted(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
     ]
     if updated is not None:
         parts.append(f"A rollout has updated {updated}.")
-    if kind is kinds.DEPLOYMENT and obj.spec.paused:
+    if isinstance(obj, apps.Deployment) and obj.spec.paused:
         parts.append("It is paused.")
     return " ".join((*parts, sentence(health.refusal_of(obj))))
 

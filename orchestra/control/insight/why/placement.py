@@ -12,7 +12,7 @@ from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.control.why.cluster_reader import Reading, TooLarge
 from orchestra.control.why.query import ask
 from orchestra.control.why.sentences import advice_of, obstacle_of
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -42,11 +42,11 @@ class _OwnStore:
     async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
         return await asyncio.gather(*requests)
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
+    async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
-    async def create(self, obj: UntypedObject, *, dry_run: bool) -> UntypedObject:
+    async def create(self, obj: ObjectT, *, dry_run: bool) -> ObjectT:
         raise NotSupported("an explanation writes nothing")
 
     async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]:

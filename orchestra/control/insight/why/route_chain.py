@@ -6,7 +6,7 @@ The checks are those of control/insight/route_checks, which the overview runs to
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import NotFound
@@ -23,7 +23,8 @@ from orchestra.control.insight.sources import Sources
 from orchestra.control.insight.why.chain import Advise, Chain
 from orchestra.control.scheduling.advice.formatting import counted, some
 from orchestra.objects import kinds
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -48,10 +49,10 @@ class SiteChain(Chain):
         # The Services whose pods have their steps already.
         self._followed: set[Name] = set()
 
-    async def explain(self, obj: UntypedObject) -> pb.Explanation:
+    async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
         kind = kind_of(obj)
-        if kind is kinds.SERVICE:
+        if isinstance(obj, core.Service):
             await self._probe([obj])
             await self._service(Name.of(obj), await self._services.of_service(obj), 0)
         elif is_entry(kind):
@@ -201,12 +202,14 @@ class SiteChain(Chain):
                 )
             )
 
-    async def _ways_to(self, obj: UntypedObject) -> None:
+    async def _ways_to(self, obj: ApiObject) -> None:
         """Adds the broken entries and Services that lead to a pod or a workload which is well by itself."""
         namespace = obj.metadata.namespace
         if not await self._rights.lists(kinds.SERVICE, namespace):
             return
-        labels: Mapping[str, str] = (obj if kind_of(obj) is kinds.POD else obj.spec.template).metadata.labels
+        labels: Mapping[str, str] = (
+            obj if isinstance(obj, core.Pod) else cast("WorkloadObject", obj).spec.template
+        ).metadata.labels
         services: dict[str, core.Service] = {}
         for name in self._informers.of(kinds.SERVICE).names(namespace):
             await yield_if_due(for_response=True)

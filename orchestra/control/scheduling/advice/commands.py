@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.control.scheduling.advice.request_sizing import WHOLE_POD, resources_in
 from orchestra.control.scheduling.advice.subject import Edit, Subject
@@ -10,23 +10,27 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.generic.validation import validate_update
-from orchestra.objects.kinds import CRON_JOB, POD, UntypedObject, kind_of
+from orchestra.objects.kinds import CRON_JOB, POD, ApiObject, kind_of
 from orchestra.objects.patches.diff import three_way
 from orchestra.objects.patches.merge import three_way_merge
 from orchestra.pb import core
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec
 
-def spec_of(source: UntypedObject) -> core.PodSpec:
+
+def spec_of(source: "ObjectWithSpec") -> core.PodSpec:
     """Returns the spec of a pod, or of a workload's template."""
-    return (template_of(source) or source).spec
+    spec: core.PodSpec = (template_of(source) or source).spec
+    return spec
 
 
-def target_of(source: UntypedObject) -> str:
+def target_of(source: ApiObject) -> str:
     """Returns an object's name as commands take it, such as `deployment/web`."""
     return f"{kind_of(source).singular}/{source.metadata.name}"
 
 
-def edited(source: UntypedObject, edits: Sequence[Edit]) -> UntypedObject:
+def edited(source: "ObjectWithSpec", edits: Sequence[Edit]) -> "ObjectWithSpec":
     """Returns a copy of a pod or a workload with some edits made."""
     changed = copy_of(source)
     for edit in edits:
@@ -34,13 +38,13 @@ def edited(source: UntypedObject, edits: Sequence[Edit]) -> UntypedObject:
     return changed
 
 
-def patch_words(source: UntypedObject, patch: Any, *flags: str) -> tuple[str, ...]:
+def patch_words(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[str, ...]:
     """Returns the words of the command that patches an object."""
     text = json.dumps(patch, separators=(",", ":"))
     return ("patch", target_of(source), *flags, "-p", text, "-n", source.metadata.namespace)
 
 
-def edit_words(subject: Subject, changed: UntypedObject) -> tuple[str, ...]:
+def edit_words(subject: Subject, changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
     source = subject.source
     kind = kind_of(subject.source)
@@ -73,7 +77,7 @@ def _tidy(patch: Any) -> Any:
     return [_tidy(each) for each in patch] if isinstance(patch, list) else patch
 
 
-def _set_resources(source: UntypedObject, changed: UntypedObject) -> tuple[str, ...]:
+def _set_resources(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns `set resources`, if the requests of one container are all that differs."""
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))

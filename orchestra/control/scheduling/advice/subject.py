@@ -3,16 +3,19 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.pods.placement import pinned_node
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec
 
 Edit: TypeAlias = Callable[[core.PodSpec], None]
 
@@ -45,7 +48,7 @@ class Subject:
     """A pod, or a workload with its pods."""
 
     # The pod or the workload, as the cluster or a manifest has it.
-    source: UntypedObject
+    source: "ObjectWithSpec"
     # The pods of the present template that have a node.
     placed: Sequence[core.Pod] = ()
     # The pods of the present template that need a node, whether or not they exist yet.
@@ -103,7 +106,7 @@ def draft_uid(name: str) -> str:
     return f"{_DRAFT}{name}"
 
 
-def is_draft(obj: UntypedObject) -> bool:
+def is_draft(obj: ApiObject) -> bool:
     """Whether a pod or a claim exists only in a rehearsal."""
     return bool(obj.metadata.uid.startswith(_DRAFT))
 

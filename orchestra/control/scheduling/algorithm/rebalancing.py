@@ -8,7 +8,7 @@ go on indefinitely, so pods never move in circles.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.algorithm.cycle import Cycle
@@ -17,7 +17,7 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler, shape_of
 from orchestra.control.scheduling.model.topology_counts import EACH_ZONE, Query, Tally
 from orchestra.control.scheduling.plugins.spreading import SKEWED, siblings, spreads_by_zone, tallies_of
-from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, UntypedObject, name_of
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, Kind, name_of
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import selected
@@ -26,7 +26,10 @@ from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, networking, policy
 
-OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
+
+OWNER_KINDS: "Final[tuple[Kind[ReplicaSetLike], ...]]" = (REPLICA_SET, REPLICATION_CONTROLLER)
 # A pod on which this annotation is "false" stays where it is.
 ANNOTATION: Final = "orchestra.dev/rebalance"
 # A move that only balances load must lower the load to this share. A smaller gain is not worth a restart.
@@ -40,7 +43,7 @@ class Move:
     """The planned eviction of one pod, whose replacement is expected on a better node."""
 
     pod: core.Pod
-    owner: UntypedObject
+    owner: "ScalableObject"
     # The nodes among which the scheduler will choose. Each is better than the pod's present node.
     targets: Sequence[str]
     # How many pods of the workload are on the targets before the move.
@@ -61,7 +64,7 @@ def rebooting(nodes: Iterable[core.Node]) -> str:
 def moves(
     nodes: Iterable[core.Node],
     pods: Iterable[core.Pod],
-    owners: Iterable[UntypedObject],
+    owners: "Iterable[ScalableObject]",
     budgets: Iterable[policy.PodDisruptionBudget],
     is_steady: Callable[[str], bool] = lambda node: True,
     policies: Iterable[networking.NetworkPolicy] = (),
@@ -118,7 +121,7 @@ def _stays(pod: core.Pod) -> bool:
 
 def _sweep(
     view: ClusterView,
-    candidates: Sequence[tuple[UntypedObject, list[bytes]]],
+    candidates: "Sequence[tuple[ScalableObject, list[bytes]]]",
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
     cycle = Cycle(view)
@@ -181,7 +184,7 @@ def _is_better(new: _Standing, old: _Standing) -> bool:
     return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
 
 
-def _best_move(cycle: Cycle, owner: UntypedObject, pods: Sequence[core.Pod]) -> Move | None:
+def _best_move(cycle: Cycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
@@ -196,7 +199,7 @@ def _best_move(cycle: Cycle, owner: UntypedObject, pods: Sequence[core.Pod]) -> 
     return None
 
 
-def _move_from(cycle: Cycle, owner: UntypedObject, pod: core.Pod, shape: PodShape) -> Move | None:
+def _move_from(cycle: Cycle, owner: "ScalableObject", pod: core.Pod, shape: PodShape) -> Move | None:
     view = cycle.view
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]

@@ -6,7 +6,7 @@ count to restore. `orchestra.objects.generic.validation` calls this module. See 
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.base.errors import Violation
 from orchestra.base.lazy_patterns import lazy_pattern
@@ -17,8 +17,8 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
     STATEFUL_SET,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
 )
 from orchestra.objects.kinds.families import ScalableObject
@@ -26,6 +26,9 @@ from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.validation.violations import Findings
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, replicas_in
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.pb import apps
 
 # The kinds that support scale to zero.
 SLEEPING_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
@@ -48,7 +51,7 @@ def parse_idle_ns(text: str) -> int:
     return parse_duration_ns(f"{int(with_days[1]) * 24}h{with_days[2]}")
 
 
-def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
+def validate_sleeping(found: Findings, obj: ApiObject) -> None:
     """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
     if ASLEEP in annotations and not replicas_in(annotations[ASLEEP]):
@@ -63,14 +66,15 @@ def validate_sleeping(found: Findings, obj: UntypedObject) -> None:
             found.invalid(path, text, "must be at least 10ms; remove the annotation to keep the pods running")
     except ValueError:
         found.invalid(path, text, "must be a duration in the units ms, s, m, h and d, such as 10m or 1h30m")
-    if kind_of(obj) is STATEFUL_SET and obj.spec.persistentVolumeClaimRetentionPolicy.whenScaled == "Delete":
+    if (
+        kind_of(obj) is STATEFUL_SET
+        and cast("apps.StatefulSet", obj).spec.persistentVolumeClaimRetentionPolicy.whenScaled == "Delete"
+    ):
         policy = "spec.persistentVolumeClaimRetentionPolicy.whenScaled"
         found.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
 
 
-def sleeping_warnings(
-    obj: UntypedObject, template: core.PodTemplateSpec | None = None
-) -> Iterator[Violation]:
+def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = None) -> Iterator[Violation]:
     """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect."""
     kind = kind_of(obj)
     if kind in SLEEPING_KINDS:

@@ -27,8 +27,8 @@ from orchestra.objects.kinds import (
     ROLE_BINDING,
     SERVICE,
     SERVICE_CIDR,
+    ApiObject,
     Kind,
-    UntypedObject,
 )
 from orchestra.objects.kinds.families import RoleBindingLike
 from orchestra.objects.network.cluster_ips import addresses_of
@@ -51,6 +51,7 @@ from orchestra.store.objects.authors import Author
 from orchestra.store.objects.encoding import public
 
 if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RoleLike
     from orchestra.pb import certificates, core
 
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
@@ -205,9 +206,7 @@ class NoEscalation(_CallerPlugin):
         else:
             await self._check_binding(user, request)
 
-    async def _check_role(
-        self, user: User, kind: Kind, new: UntypedObject, old: UntypedObject | None
-    ) -> None:
+    async def _check_role(self, user: User, kind: Kind, new: "RoleLike", old: "RoleLike | None") -> None:
         # As in Kubernetes, a rule with resourceNames counts only for a request that has the name in its path.
         name = "" if CALLER.get().verb == "create" else new.metadata.name
         if await self._gate.allows(
@@ -215,7 +214,7 @@ class NoEscalation(_CallerPlugin):
         ):
             return
         if kind is CLUSTER_ROLE and any(
-            each is not None and each.HasField("aggregationRule") for each in (new, old)
+            isinstance(each, rbac.ClusterRole) and each.HasField("aggregationRule") for each in (new, old)
         ):
             raise _forbidden(kind, new, "must have cluster-admin privileges to use the aggregationRule")
         await self._check_held(user, kind, new, new.rules)
@@ -237,7 +236,7 @@ class NoEscalation(_CallerPlugin):
         await self._check_held(user, request.kind, new, role.rules)
 
     async def _check_held(
-        self, user: User, kind: Kind, new: UntypedObject, rules: Sequence[rbac.PolicyRule]
+        self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]
     ) -> None:
         held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
         # With many operators, `admin` has more single rights than the limit. Its holders have the same rules.
@@ -265,7 +264,7 @@ class NoEscalation(_CallerPlugin):
             )
 
 
-def _changes_only_ownership(new: UntypedObject, old: UntypedObject | None) -> bool:
+def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
     """Whether an update changes only finalizers and owners, as a controller does that cleans up."""
     if old is None:
         return False
@@ -353,6 +352,6 @@ def _words(right: Attributes) -> str:
     )
 
 
-def _forbidden(kind: Kind, obj: UntypedObject, why: str) -> Forbidden:
+def _forbidden(kind: Kind, obj: ApiObject, why: str) -> Forbidden:
     name = obj.metadata.name
     return forbidden(kind.resource, name, why)

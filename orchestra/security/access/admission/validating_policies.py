@@ -1,14 +1,12 @@
 """Where admission policies meet roles: the variable `authorizer`, and who may hand parameters to a policy."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import Forbidden, Violation, invalid
 from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
-    UntypedObject,
 )
-from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -19,6 +17,7 @@ from orchestra.store.objects.authors import Author
 
 if TYPE_CHECKING:
     from orchestra.objects.cel import AccessCheck, Decision
+    from orchestra.pb import admissionregistration
 
 
 async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decision":
@@ -45,7 +44,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decisi
         return Decision(False, error=error.message)
 
 
-class ReadableParameters(Plugin[ObjectWithSpec]):
+class ReadableParameters(Plugin[Any]):
     """Lets a caller name only parameters that it may read: a policy's messages could show them."""
 
     kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
@@ -55,7 +54,7 @@ class ReadableParameters(Plugin[ObjectWithSpec]):
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
-    async def admit(self, request: Request[ObjectWithSpec]) -> None:
+    async def admit(self, request: Request[Any]) -> None:
         caller = CALLER.get()
         spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY
@@ -72,14 +71,18 @@ class ReadableParameters(Plugin[ObjectWithSpec]):
                 request.kind.kind, request.name, [Violation(f"spec.{field}", why, "FieldValueForbidden")]
             )
 
-    def _for_policy(self, policy: UntypedObject) -> tuple[Attributes, str]:
+    def _for_policy(
+        self, policy: "admissionregistration.ValidatingAdmissionPolicy"
+    ) -> tuple[Attributes, str]:
         kind = policy.spec.paramKind
         return Attributes("get", *_resource(self._gate.policy.kinds, policy), "*", "*"), (
             'must have "get" permission on all objects of the referenced paramKind '
             f"(kind={kind.kind}, apiVersion={kind.apiVersion})"
         )
 
-    async def _for_binding(self, spec: UntypedObject) -> tuple[Attributes, str]:
+    async def _for_binding(
+        self, spec: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
+    ) -> tuple[Attributes, str]:
         reference = spec.paramRef
         policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()
@@ -94,7 +97,9 @@ class ReadableParameters(Plugin[ObjectWithSpec]):
         return Attributes(verb, group, resource, reference.namespace, reference.name), lacks
 
 
-def _resource(kinds: Registry, policy: UntypedObject) -> tuple[str, str]:
+def _resource(
+    kinds: Registry, policy: "admissionregistration.ValidatingAdmissionPolicy | None"
+) -> tuple[str, str]:
     """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""
     if policy is None or not policy.spec.HasField("paramKind"):
         return "*", "*"

@@ -1,7 +1,7 @@
 """Authorization: answers from cached roles, bindings and pods whether a user may do something."""
 
-from collections.abc import Callable, Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import (
@@ -9,9 +9,9 @@ from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     ROLE,
     ROLE_BINDING,
+    ApiObject,
     Kind,
     ObjectT,
-    UntypedObject,
 )
 from orchestra.pb import rbac
 from orchestra.security.auth.model import Attributes, User
@@ -20,6 +20,9 @@ from orchestra.security.auth.rules import allows, subject_keys, subjects_of
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RoleBindingLike, RoleLike
 
 _BY_SUBJECT: Final = "subject"
 _RULES_MAX: Final = 2000
@@ -49,7 +52,7 @@ class Policy:
             if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
                 cache.add_index(_BY_SUBJECT, subjects_of)
 
-            def changed(old: UntypedObject | None, new: UntypedObject | None) -> None:
+            def changed(old: ApiObject | None, new: ApiObject | None) -> None:
                 if new is None or (old is not None and kind.group == ROLE.group):
                     self.on_loss()
 
@@ -110,7 +113,7 @@ class Policy:
         size = 0
         for binding in self._bindings(user, namespace):
             role = self.role_of(binding)
-            rules = ()
+            rules: Sequence[rbac.PolicyRule] = ()
             if role is not None and id(role) not in seen:
                 seen.add(id(role))
                 rules = role.rules
@@ -123,16 +126,20 @@ class Policy:
                 )
             yield from rules
 
-    def _bindings(self, user: User, namespace: str) -> Iterator[UntypedObject]:
+    def _bindings(self, user: User, namespace: str) -> "Iterator[RoleBindingLike]":
         self.cache_roles()
-        for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
+        scopes: tuple[tuple[Kind[RoleBindingLike], str], ...] = (
+            (CLUSTER_ROLE_BINDING, ""),
+            (ROLE_BINDING, namespace),
+        )
+        for kind, scope in scopes:
             for key in subject_keys(user, scope):
                 found = self.cache(kind).by_index(_BY_SUBJECT, key)
                 yield from (binding for binding in found if binding.metadata.namespace == scope)
 
-    def role_of(self, binding: UntypedObject) -> UntypedObject | None:
+    def role_of(self, binding: "RoleBindingLike") -> "RoleLike | None":
         """The role that a binding grants, if it exists."""
-        kind = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
+        kind: Kind[RoleLike] = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
     def _is_bound(self, node: str, asked: Attributes) -> bool:

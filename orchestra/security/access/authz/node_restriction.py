@@ -13,7 +13,7 @@ from orchestra.objects import kinds
 from orchestra.objects.certificate_requests import applicant_of
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.objects.names import is_restricted_node_label
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.service_accounts import account_of, projected_tokens
@@ -26,7 +26,7 @@ from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
 if TYPE_CHECKING:
-    from orchestra.pb import storage
+    from orchestra.pb import certificates, storage
 
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
 # The fields of a claim's status that a node writes when it has resized the volume.
@@ -211,7 +211,7 @@ def _claim_refusal(node: str, request: "Request[storage.PersistentVolumeClaim]")
     return f'node "{node}" is not allowed to update fields other than status.capacity and status.conditions'
 
 
-def _signing_request_refusal(node: str, request: UntypedObject) -> str:
+def _signing_request_refusal(node: str, request: "certificates.CertificateSigningRequest") -> str:
     if request.spec.signerName not in _KUBELET_SIGNERS:
         return ""
     try:

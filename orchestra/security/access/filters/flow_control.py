@@ -9,7 +9,12 @@ from typing import Any, Final, TypeVar
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
-from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, UntypedObject
+from orchestra.objects.kinds import (
+    FLOW_SCHEMA,
+    PRIORITY_LEVEL_CONFIGURATION,
+    ApiObject,
+    ObjectT,
+)
 from orchestra.objects.policies.flow_defaults import EXEMPT, LEVELS, MANDATORY, SCHEMAS
 from orchestra.security.auth.flows.fair_queuing import (
     IDLE_SECONDS,
@@ -55,7 +60,7 @@ class FlowControl:
     def __init__(self) -> None:
         self.pacing = Pacing()
         self._seats = Seats()
-        self._caches: tuple[Informer, ...] = ()
+        self._caches: tuple[Informer[Any], ...] = ()
         # None after a change, until a request needs them.
         self._classes: Classes | None = None
         self._step_timer: asyncio.TimerHandle | None = None
@@ -67,7 +72,7 @@ class FlowControl:
         for cache in self._caches:
             cache.subscribe(self._changed)
 
-    def _changed(self, old: UntypedObject, new: UntypedObject) -> None:
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         self._classes = None
 
     def _configure(self) -> Classes:
@@ -225,6 +230,6 @@ def _wake(request: Ticket) -> None:
         request.waker.set_result(None)
 
 
-def _with_mandatory(cache: Informer, defaults: Mapping[str, UntypedObject]) -> dict[str, UntypedObject]:
+def _with_mandatory(cache: Informer[ObjectT], defaults: Mapping[str, ObjectT]) -> dict[str, ObjectT]:
     """Returns the stored objects by name. A mandatory one acts also while it is deleted."""
     return {name: defaults[name] for name in MANDATORY} | {each.metadata.name: each for each in cache.list()}

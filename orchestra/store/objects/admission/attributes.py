@@ -4,7 +4,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
@@ -13,7 +13,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.documents import document_of, object_of
-from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import Configured
@@ -22,9 +22,12 @@ from orchestra.store.objects.admission.lookups import Facts, Reliant
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS
 
+if TYPE_CHECKING:
+    from orchestra.pb import core
+
 Json = dict[str, Any]
 # `ObjectStore.converted`.
-Convert = Callable[[Sequence[UntypedObject], Resource], Awaitable[Sequence[UntypedObject]]]
+Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject]]]
 
 CONNECT: Final = "CONNECT"
 
@@ -62,8 +65,8 @@ class Attributes:
     reliant: Reliant
     # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
     # A delete has no `obj`, and only an update and a delete have `old`.
-    obj: UntypedObject = None
-    old: UntypedObject = None
+    obj: Any = None
+    old: Any = None
     part: Part | None = None
     dry_run: bool = False
     # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
@@ -73,11 +76,11 @@ class Attributes:
     # The time of the event loop at which the author's patience ends.
     patient_until: float = math.inf
     # Makes a message the request's object, and `obj` that object with its defaults. Raises: BadRequest.
-    take: Callable[[UntypedObject], None] = field(init=False)
+    take: Callable[[Any], None] = field(init=False)
     # Checks that the configurations and the objects that were looked up are current, or else has the write
     # repeated. A webhook is not called before that.
     confirm: Callable[[], Awaitable[None]] = _already_current
-    _shown: dict[tuple[Resource, bool], tuple[UntypedObject, Json]] = field(default_factory=dict)
+    _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
     _texts: dict[tuple[Resource, int], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
@@ -117,7 +120,7 @@ class Attributes:
             texts.append(known[1])
         return texts
 
-    async def _json(self, obj: UntypedObject, form: Resource, is_old: bool) -> Json | None:
+    async def _json(self, obj: Any, form: Resource, is_old: bool) -> Json | None:
         if obj is None or isinstance(obj, dict):
             return obj
         known = self._shown.get((form, is_old))
@@ -183,11 +186,11 @@ class Attributes:
         }
         return {key: value for key, value in fields.items() if value != ""}
 
-    async def lookup(self, kind: Kind, name: str, namespace: str = "") -> UntypedObject:
+    async def lookup(self, kind: Kind[ObjectT], name: str, namespace: str = "") -> ObjectT | None:
         """Another object, None if it does not exist. The write is repeated if that object changes first."""
         return await self.facts.one(self.reliant, kind, name, namespace)
 
-    async def namespace_object(self) -> UntypedObject:
+    async def namespace_object(self) -> "core.Namespace | None":
         """The stored Namespace of the request. None if it has none, or if that does not exist."""
         return await self.lookup(NAMESPACE, self.namespace) if self.namespace else None
 

@@ -15,8 +15,9 @@ from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
     VALIDATING_WEBHOOK_CONFIGURATION,
+    ApiObject,
     Kind,
-    UntypedObject,
+    ObjectT,
 )
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target
@@ -47,7 +48,7 @@ class Configured:
     """The objects of CONFIGURING as of one stamp. It never changes. Their status may be outdated."""
 
     def __init__(
-        self, stamp: int, objects: Mapping[Kind, Sequence[UntypedObject]], authorize: Authorize | None = None
+        self, stamp: int, objects: Mapping[Kind, Sequence[Any]], authorize: Authorize | None = None
     ) -> None:
         self.stamp = stamp
         # None for a store without roles, where everything is allowed.
@@ -58,7 +59,7 @@ class Configured:
         self._objects = objects
         self._derived: dict[Callable[[Configured], Any], Any] = {}
 
-    def of(self, kind: Kind) -> Sequence[UntypedObject]:
+    def of(self, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
         """The objects of a kind, by name. They are shared."""
         return self._objects.get(kind, ())
 
@@ -93,7 +94,7 @@ class Configurations:
         kv = await self.store.get(STAMP)
         return 0 if kv is None else kv.mod_revision
 
-    async def _list(self, kind: Kind) -> list[UntypedObject]:
+    async def _list(self, kind: Kind) -> list[ApiObject]:
         prefix = kind.prefix.encode()
         objects = []
         known = {each.metadata.resourceVersion: each for each in self.current.of(kind)}
@@ -101,7 +102,7 @@ class Configurations:
             same = known.get(str(kv.mod_revision))
             try:
                 is_same = same is not None and kind.key("", same.metadata.name).encode() == kv.key
-                objects.append(same if is_same else self._decoder.decode(kind, kv))
+                objects.append(same if same is not None and is_same else self._decoder.decode(kind, kv))
             except UnreadableObject as error:
                 log.warning("a configuration of admission cannot be read, and has no effect", why=error)
         return objects

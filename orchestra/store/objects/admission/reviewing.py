@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import field
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NAMESPACE, Kind, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
@@ -30,6 +30,9 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
 from orchestra.store.objects.admission.lookups import Facts, Reliant
 from orchestra.store.objects.authors import Author
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+
+if TYPE_CHECKING:
+    from orchestra.pb import meta
 
 _SCALE: Final = Part("autoscaling/v1", "Scale")
 
@@ -62,6 +65,10 @@ class _Fresh:
     dry_run: bool = True
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     how: WriteOptions = DEFAULT_OPTIONS
+
+
+# What a subresource takes: a message such as a Binding, or the JSON of a connection's options.
+_PartT = TypeVar("_PartT")
 
 
 class Review:
@@ -117,7 +124,7 @@ class Review:
             if managers is not None:
                 set_pack(attributes.obj.metadata, managers)
 
-    def _take(self, obj: UntypedObject) -> None:
+    def _take(self, obj: Any) -> None:
         """Makes a patched object that of the write. The caller's rights were checked for its place."""
         request = self._request
         shown = self._attributes.obj
@@ -197,7 +204,7 @@ class Reviewing:
         if not (wanting := [each for each in self._reviewers if each.wants(attributes)]):
             return None
         if request.subresource == "scale":
-            attributes.part, attributes.old = _SCALE, scaling.scale_of(request.old, request.how.view)
+            attributes.part, attributes.old = _SCALE, scaling.scale_of(request.existing, request.how.view)
         _describe(attributes, request.how, request.dry_run, request.options)
         return Review(request, attributes, wanting, self.configurations)
 
@@ -216,12 +223,12 @@ class Reviewing:
         namespace: str,
         name: str,
         part: Part,
-        obj: UntypedObject,
+        obj: _PartT,
         *,
         dry_run: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
         trusts_copy: bool = False,
-    ) -> UntypedObject:
+    ) -> _PartT:
         """Reviews a request whose object is not stored, and returns the object as webhooks have left it.
 
         It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of the message `obj`.
@@ -249,9 +256,10 @@ class Reviewing:
                 await each.mutate(attributes, partial(asyncio.sleep, 0))
             for each in wanting:
                 await each.validate(attributes)
-        return attributes.obj
+        reviewed: _PartT = attributes.obj
+        return reviewed
 
-    def _form(self, kind: Kind, obj: UntypedObject = None) -> Resource:
+    def _form(self, kind: Kind, obj: Any = None) -> Resource:
         """The form of a request that names none. A custom object has its version in itself."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
@@ -275,7 +283,9 @@ class Reviewing:
         )  # fmt: skip
 
 
-def _describe(attributes: Attributes, how: WriteOptions, dry_run: bool, options: UntypedObject) -> None:
+def _describe(
+    attributes: Attributes, how: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
+) -> None:
     """Adds the options of a request. `options` are those of a delete."""
     attributes.dry_run = dry_run
     attributes.warn = how.warn

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from itertools import islice
 
 from orchestra.base.errors import Invalid, Violation, forbidden, invalid
-from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, UntypedObject
+from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network import cluster_ips as rules
 from orchestra.objects.network.ranges import (
     KUBERNETES,
@@ -74,7 +74,7 @@ class ClusterIps:
         store: GuardedStore,
         decoder: Decoder,
         rng: random.Random,
-        prepared: Callable[[UntypedObject], UntypedObject],
+        prepared: Callable[[networking.IPAddress], networking.IPAddress],
     ) -> None:
         self._store = store
         self._decoder = decoder

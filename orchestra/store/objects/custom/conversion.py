@@ -3,18 +3,20 @@
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from orchestra.base.errors import InternalError
 from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.conversion_review import Review, WrongAnswer
-from orchestra.objects.kinds import UntypedObject
 from orchestra.store.objects.admission.contract import run
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.extension_client import Remote, RemoteError, Why
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 T = TypeVar("T")
 
@@ -34,9 +36,11 @@ class Converter:
         self._remote = remote
         self._new_uid = new_uid
 
-    async def served(self, objects: Sequence[UntypedObject], form: Any) -> list[UntypedObject]:
+    async def served(
+        self, objects: "Sequence[custom.CustomObject]", form: Any
+    ) -> "list[custom.CustomObject]":
         """Stored objects in a version. Each first gets the defaults of its own. Raises: InternalError."""
-        found: list[UntypedObject] = []
+        found: list[custom.CustomObject] = []
         for batch in batches(objects, lambda obj: obj.ByteSize()):
             if found:
                 await asyncio.sleep(0)
@@ -47,7 +51,9 @@ class Converter:
             found += await self.converted(read, form)
         return found
 
-    async def converted(self, objects: Sequence[UntypedObject], form: Version) -> Sequence[UntypedObject]:
+    async def converted(
+        self, objects: "Sequence[custom.CustomObject]", form: Version
+    ) -> "Sequence[custom.CustomObject]":
         """At most one batch of objects in a version, pruned. Raises: InternalError."""
         others = [obj for obj in objects if obj.apiVersion != form.api_version]
         if not others:
@@ -57,7 +63,9 @@ class Converter:
         taken = iter(await run(_is_long(stale), lambda: [*map(form.take, copies)]))
         return [obj if obj.apiVersion == form.api_version else next(taken) for obj in objects]
 
-    async def by_webhook(self, objects: Sequence[UntypedObject], form: Version) -> list[UntypedObject]:
+    async def by_webhook(
+        self, objects: "Sequence[custom.CustomObject]", form: Version
+    ) -> "list[custom.CustomObject]":
         """What the definition's webhook makes of objects of other versions. Raises: InternalError."""
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
@@ -86,19 +94,19 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
             size = 0
 
 
-def _is_long(pairs: Sequence[tuple[Version, UntypedObject]]) -> bool:
+def _is_long(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> bool:
     """Whether it takes long to prune these objects, each by its version."""
     size = sum(obj.ByteSize() for _, obj in pairs)
     return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
-def _read(pairs: Sequence[tuple[Version, UntypedObject]]) -> list[UntypedObject]:
+def _read(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custom.CustomObject]":
     return [
         own.read(obj if obj.apiVersion == own.api_version else own.adopt(copy_of(obj))) for own, obj in pairs
     ]
 
 
-def _own_version(obj: UntypedObject, form: Version) -> Version:
+def _own_version(obj: "custom.CustomObject", form: Version) -> Version:
     """The version in which an object is stored. Raises: InternalError if the definition has lost it."""
     definition = form.definition
     own: Version | None = definition.versions.get(obj.apiVersion)

@@ -4,13 +4,13 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version, selection
 from orchestra.objects.field_selectors import FieldSelector
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import run
@@ -22,6 +22,9 @@ from orchestra.store.objects.lists.lister import Encoded
 from orchestra.store.objects.watches.events import ObjectBatch, ObjectEvent
 from orchestra.store.objects.watches.object_watch import ObjectWatch
 from orchestra.store.objects.watches.watch_cache import Feeds
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 
 class CustomReader:
@@ -58,18 +61,19 @@ class CustomReader:
             served += [kv if form.serves(kv.value) else _holding(kv, obj) for kv, obj in pairs]
         return Encoded(form.stored, served)
 
-    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> list[UntypedObject]:
+    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
         if len(kvs) > 1:
             await asyncio.sleep(0)
-        return await self._converter.served([self._decoder.decode(form.stored, kv) for kv in kvs], form)
+        kind: Kind[Any] = form.stored
+        return await self._converter.served([self._decoder.decode(kind, kv) for kv in kvs], form)
 
 
-async def _meets(obj: UntypedObject, selector: FieldSelector) -> bool:
+async def _meets(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Whether an object's content matches. Large content is parsed in a thread."""
     return await run(weight(obj.content) > LONG_BYTES, partial(selection.meets, obj, selector))
 
 
-def _holding(kv: KeyValue, obj: UntypedObject) -> KeyValue:
+def _holding(kv: KeyValue, obj: "custom.CustomObject") -> KeyValue:
     return replace(kv, value=stored(copy_of(obj)))
 
 
@@ -121,7 +125,7 @@ class ServedWatch(ObjectWatch[Any]):
         self._held = None
         return replace(batch, events=events)
 
-    async def _served(self, events: Sequence[ObjectEvent]) -> list[ObjectEvent]:
+    async def _served(self, events: Sequence[ObjectEvent[Any]]) -> list[ObjectEvent[Any]]:
         form = self._form
         serial = self._form.serial
         known = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
@@ -135,7 +139,9 @@ class ServedWatch(ObjectWatch[Any]):
 
         return [found or shared(event) for event, found in zip(events, known, strict=True)]
 
-    async def _selected(self, events: Sequence[ObjectEvent], served: list[ObjectEvent]) -> list[ObjectEvent]:
+    async def _selected(
+        self, events: Sequence[ObjectEvent[Any]], served: list[ObjectEvent[Any]]
+    ) -> list[ObjectEvent[Any]]:
         """The events through the selector: ADDED when an object begins to match, DELETED when it stops."""
         earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
         converted = iter(

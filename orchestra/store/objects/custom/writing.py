@@ -4,12 +4,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.custom import Definition, Version
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
@@ -20,6 +20,9 @@ from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
 from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.writes.chain import Managers, check_values
 from orchestra.store.objects.writes.operations import Create, Update
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 T = TypeVar("T")
 
@@ -46,7 +49,7 @@ class CustomWriter:
             raise NotFound(f'{kind.resource} have no version "{api_version.rpartition("/")[2][:64]}"')
         return how if form is how.view else replace(how, view=form)
 
-    def as_stored(self, kind: Kind, how: WriteOptions, stored: UntypedObject) -> WriteOptions:
+    def as_stored(self, kind: Kind, how: WriteOptions, stored: Any) -> WriteOptions:
         """For a write that has no view and converts nothing, the options with the stored object's version."""
         definition = self._kinds.definition(kind)
         if how.view is not None or definition is None:
@@ -72,8 +75,8 @@ class CustomWriter:
     async def update(
         self,
         kind: Kind[Any],
-        stored: UntypedObject,
-        make: Callable[[Scope, WriteOptions, UntypedObject], tuple[UntypedObject | None, bytes | None]],
+        stored: Any,
+        make: Callable[[Scope, WriteOptions, Any], tuple[Any | None, bytes | None]],
         subresource: str,
         dry_run: bool,
         how: WriteOptions,
@@ -139,7 +142,7 @@ class CustomWriter:
         form = cast("Version", scope.form)
         is_long = is_long or form.is_slow_to_load
         if form.definition.webhook:
-            known: dict[tuple[str, bytes], UntypedObject] = {}
+            known: dict[tuple[str, bytes], custom.CustomObject] = {}
             forms = {name: _Converting(each, known) for name, each in form.definition.versions.items()}
             scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
         while True:
@@ -157,7 +160,7 @@ class _Unconverted(Exception):
 class _Converting(CustomForm):
     """A version whose `from_stored` converts, as far as the conversions are known."""
 
-    def __init__(self, form: Version, known: dict[tuple[str, bytes], UntypedObject]) -> None:
+    def __init__(self, form: Version, known: "dict[tuple[str, bytes], custom.CustomObject]") -> None:
         self._form = form
         self._known = known
         self.api_version = form.api_version
@@ -176,7 +179,7 @@ class _Converting(CustomForm):
     def replicas(self, obj: Any) -> int:
         return self._form.replicas(obj)
 
-    def from_stored(self, obj: UntypedObject) -> UntypedObject:
+    def from_stored(self, obj: Any) -> Any:
         if obj.apiVersion == self.api_version:
             return obj
         key = self.api_version, obj.SerializeToString(deterministic=True)
@@ -184,5 +187,5 @@ class _Converting(CustomForm):
             raise _Unconverted(key, self._form, obj)
         return self._known[key]
 
-    def to_stored(self, obj: UntypedObject) -> UntypedObject:
+    def to_stored(self, obj: Any) -> Any:
         return self._form.adopt(obj)

@@ -8,7 +8,7 @@ from typing import Any, Literal
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.base.offloading import LONG_BYTES
 from orchestra.objects.generic import lifecycle
-from orchestra.objects.kinds import Kind, ObjectT, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
@@ -84,7 +84,7 @@ class ApplyingWriter(Writer):
         subresource: str = "",
         dry_run: bool = False,
         how: WriteOptions,
-    ) -> tuple[UntypedObject, bool]:
+    ) -> tuple[ApiObject, bool]:
         """Makes `how.manager` the owner of the fields of a manifest.
 
         Returns the object, and whether it is new.
@@ -111,12 +111,12 @@ class ApplyingWriter(Writer):
 
         config = await self._pure(kind, how, size, read)
 
-        def changed(scope: Scope, how: WriteOptions, old: UntypedObject) -> tuple[UntypedObject, bytes]:
+        def changed(scope: Scope, how: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
             new, managers = _applied(scope, old, config, force, how.view)
             _check_place(kind, new, namespace, name)
             return new, managers
 
-        async def change(old: UntypedObject) -> Update | None:
+        async def change(old: ApiObject) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
             larger = max(size, weight_of(old))
@@ -151,8 +151,8 @@ class ApplyingWriter(Writer):
 
 
 def _applied(
-    scope: Scope, old: UntypedObject | None, config: dict[str, Any], force: bool, view: Resource | None
-) -> tuple[UntypedObject, bytes]:
+    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
+) -> tuple[ApiObject, bytes]:
     if scope.subresource != "scale":
         new, managers = recording.applied(scope, old, config, force=force)
         if view is not None:
@@ -160,6 +160,8 @@ def _applied(
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, managers
+    # Only an apply of a whole object can create one.
+    assert old is not None
     scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
     new = scaling.scaled(old, scale, None, view)
     new.metadata.name = scale.metadata.name
@@ -167,7 +169,7 @@ def _applied(
     return new, managers
 
 
-def _check_place(kind: Kind, obj: UntypedObject, namespace: str, name: str) -> None:
+def _check_place(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
     """Gives the object the request's namespace. Raises: BadRequest if it names another place."""
     metadata = obj.metadata
     if not kind.namespaced:

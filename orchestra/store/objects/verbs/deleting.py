@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Result, Target
 from orchestra.store.objects.encoding import Decoder, UnreadableObject, name_only
@@ -28,9 +28,9 @@ def is_dry_run(options: meta.DeleteOptions | None) -> bool:
 
 async def delete_matching(
     lister: Lister,
-    wanted: Filter,
+    wanted: Filter[ObjectT],
     delete: Callable[[str, str], Awaitable[object]],
-    deleted: Callable[[UntypedObject], None] | None,
+    deleted: Callable[[ObjectT], None] | None,
 ) -> int:
     """Deletes every matching object by its namespace and name; returns how many it deleted.
 
@@ -38,7 +38,7 @@ async def delete_matching(
     Raises: the first error of `delete`, after the deletions that run beside it have ended.
     """
 
-    async def delete_one(obj: UntypedObject) -> None:
+    async def delete_one(obj: ObjectT) -> None:
         await yield_if_due()
         await delete(obj.metadata.namespace, obj.metadata.name)
 
@@ -70,7 +70,7 @@ async def delete_matching(
         raise
 
 
-async def remove_unreadable(store: GuardedStore, kind: Kind, kv: KeyValue) -> UntypedObject:
+async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key that holds no object, and returns an object with only its name. Raises: Conflict."""
     obj = name_only(kind, kv.key)
     try:

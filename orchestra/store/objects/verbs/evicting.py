@@ -5,13 +5,13 @@ writes each budget's status, so of two evictions that have counted the same pods
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
 from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, Kind, UntypedObject
+from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
@@ -107,8 +107,8 @@ class Evictor:
 
     async def _controllers(self, pods: Sequence[core.Pod]) -> budgets.Lookup:
         """Reads the controllers of pods, and their controllers."""
-        found: dict[tuple[Kind, str], UntypedObject | None] = {}
-        waiting: list[UntypedObject] = list(pods)
+        found: dict[tuple[Kind, str], Any] = {}
+        waiting: list[ApiObject] = list(pods)
         while waiting:
             obj = waiting.pop()
             named = budgets.scalable_controller(obj)
@@ -119,15 +119,15 @@ class Evictor:
                 waiting.append(found[named])
         return lambda kind, name: found.get((kind, name))
 
-    async def _read(self, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+    async def _read(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         kv = await self._store.get(kind.key(namespace, name).encode())
-        return kv and self._decoder.decode(kind, kv)
+        return None if kv is None else self._decoder.decode(kind, kv)
 
 
 async def custom_replicas(
     pods: Sequence[core.Pod],
     kinds: Registry,
-    read: Callable[[Kind, str, str], Awaitable[UntypedObject | None]],
+    read: Callable[[Kind, str, str], Awaitable[Any]],
 ) -> dict[str, int]:
     """Returns the replicas of the custom objects that control pods and have a scale, by their uids."""
     named = {

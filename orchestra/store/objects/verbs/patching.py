@@ -1,7 +1,7 @@
 """Applies patches and client-side apply to objects, on their JSON form. Pure."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Violation, invalid
@@ -22,7 +22,7 @@ from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.strict import check_same_name, wrong_kind
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.recording import with_visible_reset
@@ -42,6 +42,9 @@ from orchestra.pb import core
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.scaling import check_scalable, scale_of, scaled
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 # The longest last-applied annotation: all annotations together may have 256 KiB.
 LAST_APPLIED_LENGTH_MAX = 64 * 1024
@@ -105,7 +108,7 @@ def patched(
     return new if form is None else form.to_stored(new)
 
 
-def _untouched(old: UntypedObject, patch_type: str, patch: Any) -> list[str]:
+def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
     """Those of an object's spec and status that a merge patch or a strategic one leaves alone."""
     if patch_type == "json" or not isinstance(patch, dict) or any(str(key).startswith("$") for key in patch):
         return []
@@ -130,13 +133,13 @@ def patched_scale(
 
 
 def _patched(
-    old: UntypedObject,
+    old: Any,
     type_: tuple[str, str],
     patch_type: str,
     patch: Any,
     how: WriteOptions,
     repeated: Sequence[str],
-) -> UntypedObject:
+) -> Any:
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
     shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type, how)}
     if patch_type == "json":
@@ -172,7 +175,7 @@ def _patched(
 
 
 def _check_type(
-    old: UntypedObject,
+    old: ApiObject,
     stated: tuple[object, object],
     type_: tuple[str, str],
     patch_type: str,
@@ -203,7 +206,7 @@ def _check_type(
         raise BadRequest(why)
 
 
-def _as_patched(old: UntypedObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
+def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
     """The JSON that a patch changes. Only a JSON patch can read managed fields; the others replace them."""
     if patch_type == "json":
         return (served_json if how.strict else to_json)(public(old))
@@ -229,7 +232,7 @@ def _judge(
         how.warn(remark)
 
 
-def _object(kind: Kind, name: str, body: dict[str, Any]) -> UntypedObject:
+def _object(kind: Kind, name: str, body: dict[str, Any]) -> Any:
     obj, violations = from_json(kind.message, _content(body))
     if violations:
         raise invalid(kind.kind, name, violations)
@@ -240,7 +243,7 @@ def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
-def applied_manifest(obj: UntypedObject, form: Resource | None = None) -> dict[str, Any]:
+def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
     """The manifest passed to apply, with itself as its last-applied annotation."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Recorded as data, so that a key left out of a later apply is removed.
@@ -258,7 +261,7 @@ def applied_manifest(obj: UntypedObject, form: Resource | None = None) -> dict[s
     return manifest
 
 
-def _last_applied(obj: UntypedObject, manifest: dict[str, Any]) -> str:
+def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
     """The annotation from which the next apply learns which fields to remove. It needs names, not values.
 
     So the values of a Secret are left out, and long strings if the annotation would be too long.
@@ -295,19 +298,19 @@ def _without_long_texts(value: Any) -> Any:
     return [_without_long_texts(item) for item in value] if isinstance(value, list) else value
 
 
-def first_applied(obj: UntypedObject, manifest: Mapping[str, Any]) -> UntypedObject:
+def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     """The object that a first apply creates: a copy of `obj` with the annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
         # As in later applies, null stands for a field that is left out.
-        new.content = encoded_content(merge_patch({}, content_of(obj)))
+        cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
 
 
 def merged(
-    kind: Kind, current: UntypedObject, manifest: Mapping[str, Any], form: Resource | None = None
-) -> UntypedObject | None:
+    kind: Kind, current: ObjectT, manifest: Mapping[str, Any], form: Resource | None = None
+) -> ObjectT | None:
     """`current` with the changes between the last applied manifest and this one; None if there are none.
 
     Raises: BadRequest, Invalid.
@@ -328,14 +331,14 @@ def merged(
     if not patch:
         return None
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
-    new = _object(kind, current.metadata.name, body)
+    new: ObjectT = _object(kind, current.metadata.name, body)
     if form is not None:
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new
 
 
-def _forget_copied_requests(new: UntypedObject, current: UntypedObject, manifest: Mapping[str, Any]) -> None:
+def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
     """Removes from the new pod template the requests that are mere copies of limits which change.
 
     `templates.forget_copied_requests` explains why. Requests that the manifest states are kept.

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
-from orchestra.objects.kinds import POD, Kind, UntypedObject
+from orchestra.objects.kinds import POD, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import core, meta, policy
 from orchestra.store.objects.admission.attributes import Part
@@ -39,7 +39,7 @@ class PodWriter(ApplyingWriter):
         nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
         """
 
-        async def request(old: UntypedObject) -> Update | None:
+        async def request(old: core.Pod) -> Update | None:
             lifecycle.check_same_object(POD, old.metadata, uid)
             if (status := status_after(old)) is None:
                 return None
@@ -114,7 +114,7 @@ class PodWriter(ApplyingWriter):
             )  # fmt: skip
             return binding
 
-        async def request(old: UntypedObject) -> Bind:
+        async def request(old: core.Pod) -> Bind:
             node = node_name
             added = annotations
             if dry_run or not self.reviewing.configurations.current.is_empty:

@@ -5,7 +5,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
@@ -19,7 +19,6 @@ from orchestra.objects.kinds import (
     ApiObject,
     Kind,
     ObjectT,
-    UntypedObject,
     api_version_of,
     kind_of,
 )
@@ -131,7 +130,7 @@ class Writer:
         """A fresh uid."""
         return uuid4_of(self.rng.getrandbits(128))
 
-    def _with_identity(self, obj: UntypedObject) -> UntypedObject:
+    def _with_identity(self, obj: ObjectT) -> ObjectT:
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
@@ -369,16 +368,16 @@ class Writer:
 
     def _filter(
         self,
-        kind: Kind,
+        kind: Kind[ObjectT],
         namespace: str,
         labels: Selector | None,
         fields: FieldSelector | None,
         form: Resource | None,
-    ) -> Filter:
+    ) -> Filter[ObjectT]:
         """The filter of a list. A version of a custom kind brings its selectable fields."""
         if form is None or kind.is_built_in:
             return Filter(kind, namespace, labels, fields)
-        return self._custom.reader.filter(form, namespace, labels, fields)
+        return cast("Filter[ObjectT]", self._custom.reader.filter(form, namespace, labels, fields))
 
     async def allocate(
         self, kind: Kind[ObjectT], namespace: str, name: str, plan: Callable[[ObjectT], Awaitable[Claims]]

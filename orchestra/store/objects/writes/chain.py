@@ -13,7 +13,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from orchestra.aio.backoff import Backoff
@@ -36,7 +36,7 @@ from orchestra.base.offloading import LONG_BYTES
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.inline_validation import NeedsTime, quickly
-from orchestra.objects.kinds import Kind, ObjectT, UntypedObject
+from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import packing, recording
@@ -67,6 +67,9 @@ from orchestra.store.objects.writes.commit import (
     modified,
 )
 from orchestra.store.objects.writes.operations import Create, Update, Write
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
 
 # Makes the request of one attempt from the stored object; None: nothing to write.
 Attempt = Callable[[ObjectT], Awaitable[Write | None]]
@@ -422,7 +425,7 @@ def _keep_hidden_annotations(request: Write) -> None:
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     stored = request.existing.metadata.annotations
-    for key in hidden_from(request.how.manager, request.how.hidden_annotations, request.old):
+    for key in hidden_from(request.how.manager, request.how.hidden_annotations, request.existing):
         request.obj.metadata.annotations.setdefault(key, stored[key])
 
 
@@ -452,10 +455,10 @@ def check_values(request: Write) -> None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
 
 
-def _grows_over(new: UntypedObject, old: UntypedObject, limit: int) -> bool:
+def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
     """Whether `new` is over the limit. What an earlier release or a controller has stored stays writable."""
 
-    def count(obj: UntypedObject, at_most: int) -> int:
+    def count(obj: "Message", at_most: int) -> int:
         return count_values(obj.DESCRIPTOR, obj.SerializeToString(), at_most)
 
     if count(new, limit) <= limit:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ObjectT
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import rbac
 from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings, default_roles, system_roles
@@ -11,7 +11,7 @@ from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings,
 
 def plan(
     roles: Sequence[rbac.ClusterRole], bindings: Sequence[rbac.ClusterRoleBinding]
-) -> Iterator[UntypedObject]:
+) -> Iterator[rbac.ClusterRole | rbac.ClusterRoleBinding]:
     """The objects to write. Those without a resourceVersion are new."""
     stored = {role.metadata.name: role for role in roles}
     wanted = _with_defaults(stored, default_roles(), "rules")
@@ -28,7 +28,7 @@ def plan(
             yield binding
 
 
-def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[UntypedObject]:
+def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
     """The Roles to write in kube-system, given those that it has."""
     stored = {role.metadata.name: role for role in roles}
     wanted = _with_defaults(stored, system_roles(), "rules")
@@ -36,8 +36,8 @@ def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[UntypedObject]:
 
 
 def _with_defaults(
-    stored: Mapping[str, UntypedObject], defaults: Sequence[UntypedObject], field: str
-) -> dict[str, UntypedObject]:
+    stored: Mapping[str, ObjectT], defaults: Sequence[ObjectT], field: str
+) -> dict[str, ObjectT]:
     """Adds missing objects, and missing items of their list `field`. What users have added stays."""
     wanted = dict(stored)
     for default in defaults:
@@ -45,7 +45,7 @@ def _with_defaults(
         if default.metadata.name not in stored:
             continue
         # A binding of the same name to another role is a user's own: the default subjects must not get it.
-        is_same = field == "rules" or obj.roleRef == default.roleRef
+        is_same = getattr(obj, "roleRef", None) == getattr(default, "roleRef", None)
         if is_same and obj.metadata.annotations.get(AUTO_UPDATE) != "false":
             items = getattr(obj, field)
             items.extend([item for item in getattr(default, field) if item not in items])

@@ -8,7 +8,7 @@ from enum import Enum
 
 from orchestra.base.records import dataclass
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.pb import meta
 
 
@@ -25,7 +25,7 @@ class OwnerState(Enum):
 class DependentObserved:
     """An object with owners. owners: their states by uid. has_dependents: whether it owns others itself."""
 
-    obj: UntypedObject
+    obj: ApiObject
     owners: Mapping[str, OwnerState]
     has_dependents: bool = False
 
@@ -68,9 +68,9 @@ class OwnerPlan:
     """What the garbage collector does for an owner that is being deleted."""
 
     # The dependents that lose their reference to the owner.
-    orphan: tuple[UntypedObject, ...] = ()
+    orphan: tuple[ApiObject, ...] = ()
     # The dependents to reconcile.
-    queue: tuple[UntypedObject, ...] = ()
+    queue: tuple[ApiObject, ...] = ()
     # The finalizer to remove from the owner afterwards, or "" for none.
     finish: str = ""
 
@@ -82,18 +82,18 @@ def awaits_dependents(metadata: meta.ObjectMeta) -> bool:
     )
 
 
-def is_deleted_in_foreground(obj: UntypedObject) -> bool:
+def is_deleted_in_foreground(obj: ApiObject) -> bool:
     """Whether the object is being deleted in the foreground: after its dependents."""
     metadata: meta.ObjectMeta = obj.metadata
     return metadata.HasField("deletionTimestamp") and FINALIZER_FOREGROUND in metadata.finalizers
 
 
-def state_of(owner: UntypedObject) -> OwnerState:
+def state_of(owner: ApiObject) -> OwnerState:
     """The state of an owner that exists."""
     return OwnerState.WAITING if is_deleted_in_foreground(owner) else OwnerState.PRESENT
 
 
-def in_cycle(obj: UntypedObject, dependents_of: Callable[[str], Iterable[UntypedObject]]) -> bool:
+def in_cycle(obj: ApiObject, dependents_of: Callable[[str], Iterable[ApiObject]]) -> bool:
     """Whether the object waits for itself, through dependents that wait for theirs.
 
     dependents_of: the dependents of an owner, by its uid.
@@ -111,9 +111,9 @@ def in_cycle(obj: UntypedObject, dependents_of: Callable[[str], Iterable[Untyped
 
 
 def plan_owner(
-    obj: UntypedObject,
-    dependents: Sequence[UntypedObject],
-    dependents_of: Callable[[str], Iterable[UntypedObject]],
+    obj: ApiObject,
+    dependents: Sequence[ApiObject],
+    dependents_of: Callable[[str], Iterable[ApiObject]],
 ) -> OwnerPlan:
     """Deletes or orphans the dependents of an object that is being deleted, then removes its finalizer."""
     metadata: meta.ObjectMeta = obj.metadata

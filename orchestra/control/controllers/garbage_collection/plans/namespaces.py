@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import POD, Kind, UntypedObject
+from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
@@ -74,7 +74,7 @@ def plan(observed: NamespaceObserved) -> NamespacePlan:
 
 def conditions(
     namespace: core.Namespace,
-    left: Mapping[Any, Sequence[UntypedObject]],
+    left: Mapping[Any, Sequence[ApiObject]],
     now_ns: int,
     undiscovered: Sequence[str] = (),
     undeleted: Sequence[str] = (),

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from itertools import islice
 
+from google.protobuf.message import Message
+
 from orchestra.base.steps import Steps, batches
 from orchestra.control.controllers.network.plans.endpoint_slices import (
     MANAGED_BY_LABEL,
@@ -16,7 +18,6 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
 )
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.copying import copy_field, copy_of
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.pb import core, discovery
@@ -34,7 +35,7 @@ _ADDRESS_FIELDS = ("hostname", "nodeName", "targetRef")
 _PORT_FIELDS = ("name", "port", "protocol", "appProtocol")
 
 
-def _copy(fields: Sequence[str], target: UntypedObject, source: UntypedObject) -> None:
+def _copy(fields: Sequence[str], target: Message, source: Message) -> None:
     for field in fields:
         if getattr(source, field) != "":
             copy_field(field, target, source)

@@ -7,7 +7,8 @@ import copy
 from typing import Final
 
 from orchestra.objects.codec.zero_values import same
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies.flow_defaults import AUTO_UPDATE, MANDATORY
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import flowcontrol
@@ -20,16 +21,16 @@ _BOOLEANS: Final = {
 }
 
 
-def _auto_update(obj: UntypedObject) -> bool | None:
+def _auto_update(obj: ApiObject) -> bool | None:
     return _BOOLEANS.get(obj.metadata.annotations.get(AUTO_UPDATE, ""))
 
 
-def is_outdated_default(obj: UntypedObject) -> bool:
+def is_outdated_default(obj: ApiObject) -> bool:
     """Whether an object that is no default says that the masters own it, as one of another release does."""
     return bool(_auto_update(obj))
 
 
-def revised(stored: UntypedObject, default: UntypedObject) -> UntypedObject | None:
+def revised(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
     """Returns a default object as it should be, or None if it is so.
 
     A user takes over a suggested object with the annotation. Without one, an unchanged spec is the masters'.
@@ -46,7 +47,9 @@ def revised(stored: UntypedObject, default: UntypedObject) -> UntypedObject | No
     return None if wanted == stored else wanted
 
 
-def with_dangling(schema: UntypedObject, has_level: bool, now_ns: int) -> UntypedObject | None:
+def with_dangling(
+    schema: flowcontrol.FlowSchema, has_level: bool, now_ns: int
+) -> flowcontrol.FlowSchema | None:
     """Returns a FlowSchema with the condition that says if its level exists, or None if it has that."""
     level = schema.spec.priorityLevelConfiguration.name
     status, reason, end = (

@@ -5,12 +5,12 @@ erased only if the volume has a record of its claim's deletion, or is being dele
 """
 
 from collections.abc import Collection
-from typing import Final, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ObjectT
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 
@@ -27,7 +27,7 @@ class Step:
     """At most one write and one event. The write fails if `obj` has changed since it was read."""
 
     verb: Literal["", "create", "update", "status", "delete"] = ""
-    obj: UntypedObject = None
+    obj: Any = None
     event: Event | None = None
 
 
@@ -153,7 +153,7 @@ def _phase(volume: storage.PersistentVolume, phase: str, message: str, now_ns: i
     return Step("status", changed, ("Normal", phase, message) if message else None)
 
 
-def with_finalizer(obj: UntypedObject, finalizer: str) -> UntypedObject:
+def with_finalizer(obj: ObjectT, finalizer: str) -> ObjectT:
     """A copy that has the finalizer."""
     changed = copy_of(obj)
     if finalizer not in obj.metadata.finalizers:
@@ -161,21 +161,21 @@ def with_finalizer(obj: UntypedObject, finalizer: str) -> UntypedObject:
     return changed
 
 
-def without_finalizer(obj: UntypedObject, finalizer: str) -> UntypedObject:
+def without_finalizer(obj: ObjectT, finalizer: str) -> ObjectT:
     """A copy that lacks the finalizer, which the object has."""
     changed = copy_of(obj)
     changed.metadata.finalizers.remove(finalizer)
     return changed
 
 
-def with_annotation(obj: UntypedObject, key: str, value: str) -> UntypedObject:
+def with_annotation(obj: ObjectT, key: str, value: str) -> ObjectT:
     """A copy that has the annotation."""
     changed = copy_of(obj)
     changed.metadata.annotations[key] = value
     return changed
 
 
-def without_annotations(obj: UntypedObject, *keys: str) -> UntypedObject:
+def without_annotations(obj: ObjectT, *keys: str) -> ObjectT:
     """A copy that lacks the annotations."""
     changed = copy_of(obj)
     for key in keys:

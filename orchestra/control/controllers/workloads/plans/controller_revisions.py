@@ -5,7 +5,6 @@ from itertools import count
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.workloads.plans.deployment_revisions import CHANGE_CAUSE, template_hash
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
@@ -14,7 +13,9 @@ _PREFIX_LENGTH_MAX = 223
 
 
 def present(
-    owner: UntypedObject, history: Sequence[apps.ControllerRevision], is_taken: Callable[[str], bool]
+    owner: apps.StatefulSet | apps.DaemonSet,
+    history: Sequence[apps.ControllerRevision],
+    is_taken: Callable[[str], bool],
 ) -> apps.ControllerRevision:
     """Returns the revision for the owner's template, with the highest number and the change cause.
 
@@ -38,7 +39,9 @@ def _holds(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> b
     return template is not None and same_template(template, wanted)
 
 
-def _new(owner: UntypedObject, is_taken: Callable[[str], bool]) -> apps.ControllerRevision:
+def _new(
+    owner: apps.StatefulSet | apps.DaemonSet, is_taken: Callable[[str], bool]
+) -> apps.ControllerRevision:
     template = owner.spec.template
     prefix = owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
     hashes = (template_hash(template, collisions) for collisions in count())

@@ -21,10 +21,10 @@ from orchestra.control.controllers.plans.pods import (
     ready_since_ns,
 )
 from orchestra.control.controllers.workloads.plans import backoff
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.times import ns_of, time_from_ns
-from orchestra.pb import core
+from orchestra.pb import apps, core
 
 # Pods created or deleted in one reconcile at most; the next one does the rest.
 BURST_MAX = 500
@@ -46,7 +46,7 @@ class AlikePods(NamedTuple):
     ready: int
 
 
-def needs_only_counts(owner: UntypedObject, alike: AlikePods) -> bool:
+def needs_only_counts(owner: ReplicaSetLike, alike: AlikePods) -> bool:
     """Whether the plan of an owner that adopts nothing has no active pod to delete, release or wait for."""
     return (
         alike.active <= wanted_replicas(owner)
@@ -65,7 +65,7 @@ class ReplicasObserved:
     alike: stands for the active pods, which `pods` then lacks. See `needs_only_counts`.
     """
 
-    owner: UntypedObject
+    owner: ReplicaSetLike
     pods: Sequence[core.Pod]
     related_by_node: Mapping[str, int] | None = None
     held: int = 0
@@ -108,7 +108,7 @@ class ReplicasPlan:
         return BURST_MAX in (len(self.actions.create), len(self.actions.delete))
 
 
-def wanted_replicas(owner: UntypedObject) -> int:
+def wanted_replicas(owner: ScalableObject) -> int:
     """spec.replicas with its default."""
     return int(owner.spec.replicas) if owner.spec.HasField("replicas") else 1
 
@@ -248,7 +248,7 @@ class ReplicaFailure:
     message: str
 
 
-def counts_of(owner: UntypedObject, active: Sequence[core.Pod], now_ns: int) -> PodCounts:
+def counts_of(owner: ReplicaSetLike, active: Sequence[core.Pod], now_ns: int) -> PodCounts:
     """Counts active pods of the owner. now_ns: wall time."""
     template_labels = tuple(owner.spec.template.metadata.labels.items())
     min_ready_seconds = int(owner.spec.minReadySeconds)
@@ -260,7 +260,7 @@ def counts_of(owner: UntypedObject, active: Sequence[core.Pod], now_ns: int) -> 
 
 
 def status(
-    owner: UntypedObject, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
+    owner: ReplicaSetLike, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
 ) -> Any:
     """The owner's new status; equal to owner.status when nothing changed. now_ns: wall time."""
     old = owner.status
@@ -275,7 +275,7 @@ def status(
     for name, count in counts.items():
         if count:
             setattr(new, name, count)
-    if "terminatingReplicas" in new.DESCRIPTOR.fields_by_name:
+    if isinstance(new, apps.ReplicaSetStatus):
         new.terminatingReplicas = terminating
     copy_conditions(new, old, failure, now_ns)
     return new

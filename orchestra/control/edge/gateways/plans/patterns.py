@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.codec.content import content_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.pb import custom
 
 # The most that the patterns of one route may compile to.
 INSTRUCTIONS_MAX: Final = 60_000
@@ -21,12 +21,12 @@ class _TooMany(Exception):
     """The route is over INSTRUCTIONS_MAX, which its plan will report."""
 
 
-def has_patterns(route: UntypedObject) -> bool:
+def has_patterns(route: custom.CustomObject) -> bool:
     """Whether a route may have a regular expression. It parses nothing."""
     return _TYPE.encode() in route.content
 
 
-def compile_ahead(route: UntypedObject) -> None:
+def compile_ahead(route: custom.CustomObject) -> None:
     """Puts a route's patterns into the cache of compiled ones, as far as its plan will need them."""
     instructions = 0
 

@@ -6,16 +6,20 @@ updated and deleted. Writes that arrive at the same moment may together exceed a
 """
 
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.objects import kinds
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookConfigurationLike
+    from orchestra.pb import networking
 
 
 class Limit(NamedTuple):
@@ -25,14 +29,14 @@ class Limit(NamedTuple):
     # What is counted, in the plural.
     unit: str
     # Returns how many an object holds. None stands for one.
-    held_by: Callable[[UntypedObject], int] | None = None
+    held_by: Callable[[Any], int] | None = None
 
 
-def _webhooks(configuration: UntypedObject) -> int:
+def _webhooks(configuration: "WebhookConfigurationLike") -> int:
     return len(configuration.webhooks)
 
 
-def _paths(ingress: UntypedObject) -> int:
+def _paths(ingress: "networking.Ingress") -> int:
     """An Ingress without paths counts as one, for its default backend."""
     return max(1, sum(len(rule.ingressRuleValue.http.paths) for rule in ingress.spec.rules))
 
@@ -88,7 +92,7 @@ class ClusterLimits(Plugin):
             f"{added}: delete some that are not in use"
         )
 
-    async def _total(self, kind: Kind, count: Callable[[UntypedObject], int]) -> int:
+    async def _total(self, kind: Kind, count: Callable[[Any], int]) -> int:
         """Adds up what the stored objects hold. It decodes only those that have changed."""
         revision, known = self._counted.get(kind, (0, {}))
         changed = await self._store.range(_all_of(kind, after=revision))

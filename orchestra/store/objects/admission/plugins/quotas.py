@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import forbidden
-from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, UntypedObject
+from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA
 from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
@@ -40,7 +40,7 @@ class LimitRanger(InformedPlugin[ObjectWithSpec]):
     operations = (CREATE, UPDATE)
     subresources = _RESIZING
 
-    async def mutate(self, request: Request) -> None:
+    async def mutate(self, request: Request[ObjectWithSpec]) -> None:
         if request.old is None:
             ranges = await self._facts.all(request, LIMIT_RANGE, request.namespace)
             if ranges:
@@ -57,7 +57,7 @@ class LimitRanger(InformedPlugin[ObjectWithSpec]):
             _forbid(request, await run_for(request.kind, _is_long(request, ranges), find))
 
 
-def _is_long(request: Request, ranges: Sequence[core.LimitRange]) -> bool:
+def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
     """Whether applying the ranges needs a thread. Raises: Forbidden if it is too much for a new object."""
     count = limit_ranges.combinations(request.obj, ranges)
     if count > COMBINATIONS_MAX and request.old is None:
@@ -69,7 +69,9 @@ def _is_long(request: Request, ranges: Sequence[core.LimitRange]) -> bool:
     return count > _FEW_COMBINATIONS or request.is_large
 
 
-def _new_violations(new: UntypedObject, old: UntypedObject, ranges: Sequence[core.LimitRange]) -> str:
+def _new_violations(
+    new: ObjectWithSpec, old: ObjectWithSpec | None, ranges: Sequence[core.LimitRange]
+) -> str:
     # An object that is older than a range may stay as it is.
     known = set() if old is None else set(limit_ranges.violations(old, ranges))
     found = [each for each in limit_ranges.violations(new, ranges) if each not in known]

@@ -2,13 +2,13 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from orchestra.objects.kinds import (
     VALIDATING_ADMISSION_POLICY,
     VALIDATING_ADMISSION_POLICY_BINDING,
+    ApiObject,
     Kind,
-    UntypedObject,
 )
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import Selector
@@ -16,6 +16,9 @@ from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.matching import Rule, Selectors, matching_form
 from orchestra.store.objects.lists.lister import Page
+
+if TYPE_CHECKING:
+    from orchestra.pb import admissionregistration
 
 
 class Definitions(Protocol):
@@ -32,13 +35,13 @@ class Parameters(Protocol):
     def defined(self) -> Definitions:
         """The definitions of custom kinds, whose objects may be parameters."""
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject:
+    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""
 
     async def list(self, kind: Kind, namespace: str = "", *, labels: Selector | None = None) -> Page:
         """Reads the selected objects."""
 
-    async def converted(self, objects: Sequence[UntypedObject], form: Resource) -> Sequence[UntypedObject]:
+    async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
         """Converts objects to the version of a form."""
 
 
@@ -71,7 +74,11 @@ class Binding(NamedTuple):
 class Policy:
     """A stored policy with its bindings, ready to match."""
 
-    def __init__(self, stored: UntypedObject, bindings: Sequence[UntypedObject]) -> None:
+    def __init__(
+        self,
+        stored: "admissionregistration.ValidatingAdmissionPolicy",
+        bindings: "Sequence[admissionregistration.ValidatingAdmissionPolicyBinding]",
+    ) -> None:
         self.name: str = stored.metadata.name
         self.spec = stored.spec
         self.match = _Match(stored.spec.matchConstraints)

@@ -4,21 +4,24 @@ import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, TooLarge, Violation
 from orchestra.objects.expressions.compiling import policy_source
 from orchestra.objects.expressions.evaluating import Evaluation, Failure, Verdict
 from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import (
+    ApiObject,
     Kind,
-    UntypedObject,
 )
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import selector_from
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.expressions import Expressions, programs_of
 from orchestra.store.objects.admission.policy.bindings import Binding, Parameters, Policy
+
+if TYPE_CHECKING:
+    from orchestra.pb import admissionregistration
 
 _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "RequestEntityTooLarge": TooLarge}
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
@@ -77,7 +80,9 @@ class Review:
         for key, values in annotations.items():
             attributes.annotate(f"{policy.name}/{key}", ", ".join(values))
 
-    async def _parameters(self, form: Resource | None, binding: Any) -> Sequence[UntypedObject]:
+    async def _parameters(
+        self, form: Resource | None, binding: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
+    ) -> Sequence[ApiObject | None]:
         """Returns the objects that a binding refers to, or else one None. Raises: _Misconfigured."""
         if form is None or not binding.HasField("paramRef"):
             return [None]
@@ -89,7 +94,7 @@ class Review:
             )
         if reference.namespace and not form.namespaced:
             raise _Misconfigured("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
-        found: Sequence[UntypedObject]
+        found: Sequence[ApiObject]
         if reference.name:
             found = await self._named(form.stored, namespace, reference.name)
         else:
@@ -99,7 +104,7 @@ class Review:
             raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
         return found if form.stored.is_built_in else await self._objects.converted(found, form)
 
-    async def _named(self, kind: Kind, namespace: str, name: str) -> list[UntypedObject]:
+    async def _named(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
         if len(self._attributes.reliant.premises) < _PREMISES_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]

@@ -5,16 +5,18 @@ The error of a blocked write and `orchestra doctor` both use these words.
 
 import json
 import shlex
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from orchestra.objects.kinds import UntypedObject
 from orchestra.store.objects.admission.webhooks.hooks import Hook
 from orchestra.store.objects.extension_client import Why
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookClientConfig
 
 _UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 
 
-def cause(client: UntypedObject, why: Why) -> str:
+def cause(client: "WebhookClientConfig", why: Why) -> str:
     """What is wrong with the server of a WebhookClientConfig, as a clause."""
     service = client.service
     server = f"its Service {service.namespace}/{service.name}" if client.HasField("service") else "its server"
@@ -30,7 +32,7 @@ def cause(client: UntypedObject, why: Why) -> str:
     }[why]
 
 
-def mend(client: UntypedObject, why: Why) -> str:
+def mend(client: "WebhookClientConfig", why: Why) -> str:
     """The advice to mend a webhook, with the command that shows more of the fault if the cluster has one."""
     if not client.HasField("service") or why is Why.CERTIFICATE:
         return "mend the webhook"
@@ -58,7 +60,7 @@ def remedy(hook: Hook, why: Why) -> str:
     return f"{mend(hook.spec.clientConfig, why)}, or {way_out(hook, why)}"
 
 
-def conversion_remedy(definition: str, client: UntypedObject, why: Why) -> str:
+def conversion_remedy(definition: str, client: "WebhookClientConfig", why: Why) -> str:
     """What to do about the dead conversion webhook of a definition, beginning in lower case."""
     return (
         f"{mend(client, why)}; if it is gone for good, serve objects unconverted "

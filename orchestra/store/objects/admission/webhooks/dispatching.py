@@ -4,7 +4,7 @@ import asyncio
 import json
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import ApiError, BadRequest, Invalid
@@ -20,6 +20,9 @@ from orchestra.store.objects.admission.reviewing import Reviewer
 from orchestra.store.objects.admission.webhooks.calling import Calls, annotation, internal, values_max
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
 from orchestra.store.objects.extension_client import Remote
+
+if TYPE_CHECKING:
+    from orchestra.pb import admissionregistration
 
 # How many bytes the "copy" operations in the patch of one webhook may copy.
 _COPIES_BYTES_MAX = 128 << 10
@@ -56,7 +59,7 @@ class Webhooks(Reviewer):
                 if await self._mutate_by(hook, attributes, form, round_):
                     has_changed = True
                     due |= content
-                if hook.spec.reinvocationPolicy == "IfNeeded":
+                if cast("admissionregistration.MutatingWebhook", hook.spec).reinvocationPolicy == "IfNeeded":
                     content.add(hook)
             if round_ or not has_changed:
                 return

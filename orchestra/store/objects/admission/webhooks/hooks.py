@@ -2,18 +2,20 @@
 
 from collections.abc import Sequence
 from functools import lru_cache, partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
     Kind,
-    UntypedObject,
 )
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.matching import Rule, Selectors
 from orchestra.store.objects.authors import NODES
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike
 
 # For this many combinations of operation, resource and subresource, Hooks keeps which webhooks have a rule.
 _CHOICES_KEPT: Final = 512
@@ -26,7 +28,7 @@ Key = tuple[Kind, str, str]
 class Hook:
     """One webhook of a configuration. `index` counts the webhooks of all configurations of its kind."""
 
-    def __init__(self, kind: Kind, configuration: str, spec: UntypedObject, index: int) -> None:
+    def __init__(self, kind: Kind, configuration: str, spec: "WebhookLike", index: int) -> None:
         self.kind = kind
         self.configuration = configuration
         self.spec = spec
@@ -46,8 +48,10 @@ class Hooks:
 
     def __init__(self, configured: Configured) -> None:
         self.all: list[Hook] = []
+        kind: Kind[WebhookConfigurationLike]
         for kind in (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION):
-            named = [(each.metadata.name, spec) for each in configured.of(kind) for spec in each.webhooks]
+            configurations: Sequence[WebhookConfigurationLike] = configured.of(kind)
+            named = [(each.metadata.name, spec) for each in configurations for spec in each.webhooks]
             self.all += (Hook(kind, name, spec, index) for index, (name, spec) in enumerate(named))
         self._homes = {each.spec.clientConfig.service.namespace for each in self.all}
         self._covering = lru_cache(_CHOICES_KEPT)(partial(_find, self.all))
