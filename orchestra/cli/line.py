@@ -64,7 +64,7 @@ class Line:
 
         None if the read has no simple answer: `run` has to repeat it.
         """
-        from orchestra.aio.rpc.blocking import Unanswered
+        from orchestra.aio.rpc.blocking import BlockingCallError
         from orchestra.client.blocking import BlockingReader
 
         assert self.command.run is not None
@@ -79,7 +79,7 @@ class Line:
             except StopIteration as end:
                 code: int = end.value
                 return code
-            except Unanswered:
+            except BlockingCallError:
                 return None
             except BrokenPipeError:
                 raise

@@ -123,9 +123,9 @@ class Session:
     def need_event_loop(self) -> None:
         """Ends a short read that has printed nothing yet, so that the line is run again on asyncio."""
         if self.reader is not None:
-            from orchestra.aio.rpc.blocking import Unanswered
+            from orchestra.aio.rpc.blocking import BlockingCallError
 
-            raise Unanswered("the answer takes more than short reads")
+            raise BlockingCallError("the answer takes more than short reads")
 
     async def gather(self, requests: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
         """The results of concurrent requests; without an event loop they are made one after another."""

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
-from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
+from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
+from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.base.errors import Unavailable
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import BY_NUMBER, Kind, ObjectOrAnyT, ObjectT_co
@@ -31,7 +31,7 @@ class Page(NamedTuple, Generic[ObjectT_co]):
 class BlockingReader:
     """Reads from the first master that accepts a connection. Its coroutines never wait for an event loop.
 
-    Every method raises Unanswered where Client would try another master, read a second page, pass on a
+    Every method raises BlockingCallError where Client would try another master, read a second page, pass on a
     warning or raise an ApiError: the caller repeats the read with a Client.
     """
 
@@ -69,7 +69,7 @@ class BlockingReader:
         )
         answer = self._call("List", request, api.EncodedListResponse())
         if getattr(answer.metadata, "continue"):
-            raise Unanswered("there are more pages")
+            raise BlockingCallError("there are more pages")
         return Page([_decode(kind, item) for item in answer.items], int(answer.metadata.resourceVersion))
 
     def run_command(
@@ -82,7 +82,7 @@ class BlockingReader:
     ) -> int:
         """Runs a command without input in a container, passes on its output, and returns its exit code.
 
-        Raises: Unanswered only if the command has certainly not started, and otherwise ApiError.
+        Raises: BlockingCallError only if the command has certainly not started, and otherwise ApiError.
         """
         from orchestra.pb import streams_v1_pb2 as streams
 
@@ -104,7 +104,7 @@ class BlockingReader:
                     write(message.data)
                 if message.stderr:
                     write_error(message.stderr)
-        except Unanswered as failure:
+        except BlockingCallError as failure:
             from orchestra.aio.rpc.contract import CallError
             from orchestra.aio.rpc.status import from_call_error
 
@@ -126,7 +126,7 @@ class BlockingReader:
         return self._channel
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
-        return (*self._credentials.metadata(), *((HAS_OTHERS,) if "," in self._target else ()))
+        return (*self._credentials.metadata(), *((HAS_OTHER_MASTERS,) if "," in self._target else ()))
 
     def _call(self, method: str, request: Message, response: _Response) -> _Response:
         data, metadata = self._connected().unary(
@@ -135,9 +135,9 @@ class BlockingReader:
         try:
             response.ParseFromString(data)
         except DecodeError as error:
-            raise Unanswered("the answer is no message") from error
+            raise BlockingCallError("the answer is no message") from error
         if WARNING in dict(metadata):
-            raise Unanswered("the master warns")
+            raise BlockingCallError("the master warns")
         self._ahead_ns = clock_ahead_ns(str(dict(metadata).get(MASTER_TIME, "")))
         return response
 
@@ -148,7 +148,7 @@ class BlockingReader:
                 return BlockingChannel(address.strip(), tls, has_others="," in self._target)
             except ConnectionRefusedError:
                 continue
-        raise Unanswered(f"cannot reach any master at {self._target}")
+        raise BlockingCallError(f"cannot reach any master at {self._target}")
 
 
 def _naming(kind: Kind | str) -> dict[str, Any]:

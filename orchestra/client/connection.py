@@ -12,7 +12,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Code, Metadata
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT
-from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
+from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable, UsageError
@@ -58,7 +58,7 @@ class Endpoint:
         )
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
         if several:
-            self.metadata = lambda: (*credentials.metadata(), HAS_OTHERS)
+            self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
         self._asking: asyncio.Future[Code] | None = None
         services = api.DESCRIPTOR.services_by_name
         self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"], self.metadata)

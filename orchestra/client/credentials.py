@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.aio.rpc.metadata import AUTHORIZATION, acting_as
+from orchestra.aio.rpc.metadata import AUTHORIZATION, impersonation_metadata
 from orchestra.base import service_account_files
 from orchestra.base.addresses import CLUSTER_NAME, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
@@ -54,7 +54,11 @@ class Credentials(NamedTuple):
         if not (token.isascii() and token.isprintable()):
             raise UsageError("the token is damaged: it has a line break, or letters that no token has")
         bearer = ((AUTHORIZATION, f"Bearer {token}"),) if token else ()
-        return bearer + acting_as(self.as_user, self.as_groups) if self.as_user or self.as_groups else bearer
+        return (
+            bearer + impersonation_metadata(self.as_user, self.as_groups)
+            if self.as_user or self.as_groups
+            else bearer
+        )
 
     def overridden(
         self, authorities_file: str, certificate_file: str, key_file: str, token: str

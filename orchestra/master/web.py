@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.web import Reply, Request, Web
+from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse
 from orchestra.api.grpc.server import ApiServer
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
@@ -30,9 +30,9 @@ class WebDoors:
         self._registry = registry
         self._server = server
         self._rest: RestApi | None = None
-        self._dashboard: Web | None = None
+        self._dashboard: HttpHandler | None = None
 
-    async def answer(self, request: Request) -> Reply | None:
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request that is no gRPC call."""
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
@@ -43,15 +43,15 @@ class WebDoors:
             and "text/html" in request.header("accept")
             and not request.header("authorization")
         ):
-            return Reply(302, (("location", "dashboard/"),))
+            return HttpResponse(302, (("location", "dashboard/"),))
         return await self._answer_rest(request)
 
-    async def _answer_rest(self, request: Request) -> Reply | None:
+    async def _answer_rest(self, request: HttpRequest) -> HttpResponse | None:
         return await (self._rest or await self._open_rest()).answer(request)
 
-    async def _open_dashboard(self) -> Web:
+    async def _open_dashboard(self) -> HttpHandler:
         door = await import_in_thread("orchestra.api.rest.dashboard.handler")
-        answer: Web = door.Dashboard(self._answer_rest, self._backend.gate).answer
+        answer: HttpHandler = door.Dashboard(self._answer_rest, self._backend.gate).answer
         self._dashboard = answer
         return answer
 

@@ -6,7 +6,7 @@ import sys
 
 import uvloop
 
-from orchestra.aio.rpc.engine import ENGINE
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.services import method_of
 from orchestra.pb import etcd_rpc_pb2 as rpc
@@ -27,6 +27,6 @@ async def main(port: int) -> None:
 
 
 if __name__ == "__main__":
-    os.environ[ENGINE] = sys.argv[2]
+    os.environ[ENGINE_VARIABLE] = sys.argv[2]
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main(int(sys.argv[1])))

@@ -16,7 +16,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
 from orchestra.cli.line import Line
 from orchestra.cli.main import read_line
 from scripts.chaos_scenarios.network import Network
@@ -129,7 +129,7 @@ class NetnsCluster:
 
     def orchestra(self, machine: str, *words: str) -> str:
         """Runs an `orchestra` client command on a machine and returns its output. Raises: CalledProcessError."""
-        if os.environ.get(ENGINE) == GRPCIO:
+        if os.environ.get(ENGINE_VARIABLE) == GRPCIO:
             # grpcio connects from threads of its own, which stay in the network namespace where they started.
             return self.run(machine, sys.executable, "-c", ORCHESTRA, PATIENT_COMMAND, *words)
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.api_master import Master, serving
 from tests.integration.interop import METHODS
@@ -26,7 +26,7 @@ NODE_CLIENT = ROOT / "tests" / "judges" / "node" / "client.js"
 
 @pytest.fixture(params=[GRPCIO, HTTP2])
 async def master(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Master]:
-    monkeypatch.setenv(ENGINE, request.param)
+    monkeypatch.setenv(ENGINE_VARIABLE, request.param)
     async with serving() as running:
         yield running
 

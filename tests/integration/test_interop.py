@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from orchestra.aio.rpc.contract import Channel, Code
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2, new_channel, new_server
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2, new_channel, new_server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX
 from tests.integration.cuttable import Cuttable
 from tests.integration.interop import (
@@ -42,7 +42,7 @@ async def serving(engine: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
             process.stdin.close()
             await process.wait()
         return
-    monkeypatch.setenv(ENGINE, engine)
+    monkeypatch.setenv(ENGINE_VARIABLE, engine)
     server = new_server(
         METHODS,
         keepalive=CLIENT_KEEPALIVE,
@@ -62,7 +62,7 @@ async def way(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tu
     """A channel to a server of another engine, and what measures it."""
     caller, server = request.param
     async with serving(server, monkeypatch) as address, Cuttable(address) as between:
-        monkeypatch.setenv(ENGINE, caller)
+        monkeypatch.setenv(ENGINE_VARIABLE, caller)
         limits = {"keepalive": CLIENT_KEEPALIVE, "request_bytes_max": REQUEST_BYTES_MAX}
         async with new_channel(between.address, **limits) as channel, asyncio.timeout(DEADLINE_SECONDS):
             yield channel, between

@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.aio.rpc.metadata import RELAY
+from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents import hub, sessions
@@ -667,7 +667,7 @@ class Cable:
 
 def pushed(one: Any) -> Any:
     """The agent's call that answers OpenLog."""
-    return one.stub.PushLog(metadata=((RELAY, one.received[-1].open_log.id),))
+    return one.stub.PushLog(metadata=((OPEN_STREAM_ID, one.received[-1].open_log.id),))
 
 
 async def pushing(one: Any, *messages: api.LogChunk, error: str = "") -> agent.OpenLog:
@@ -800,7 +800,7 @@ async def test_a_master_that_steps_down_ends_its_relays(master: Master) -> None:
         exchange = master.client.exec("default", "web", ["cat"], stdin=True)
         opening = asyncio.create_task(exchange.__aenter__())
         await one.until(lambda: one.received[-1].HasField("open_stream"))
-        call = one.stub.PushStream(metadata=((RELAY, one.received[-1].open_stream.id),))
+        call = one.stub.PushStream(metadata=((OPEN_STREAM_ID, one.received[-1].open_stream.id),))
         await call.write(streams.StreamOutput(opened=True))
         async with asyncio.timeout(DEADLINE_SECONDS):
             await opening
@@ -814,7 +814,7 @@ async def test_a_master_that_steps_down_ends_its_relays(master: Master) -> None:
 
 async def test_a_log_that_was_not_requested_is_refused(master: Master) -> None:
     async with agent_of(master.address) as one:
-        call = one.stub.PushLog(metadata=((RELAY, "made-up"),))
+        call = one.stub.PushLog(metadata=((OPEN_STREAM_ID, "made-up"),))
         async with asyncio.timeout(DEADLINE_SECONDS):
             with pytest.raises(CallError, match="no caller waits") as caught:
                 await call.read()

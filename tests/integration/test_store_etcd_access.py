@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.etcd import EtcdStore
 from orchestra.store.kv.etcd.connection import ATTEMPT_SECONDS
@@ -104,7 +104,7 @@ async def refusal(server: EtcdServer, how: EtcdAccess) -> str:
     for seconds in (2, 30):
         with pytest.raises(StoreUnavailable) as refused:
             await EtcdStore.open([server.address], access=how, timeout_seconds=seconds)
-        if causes.SILENT not in str(refused.value):
+        if causes.TIMED_OUT not in str(refused.value):
             break
     assert "secret" not in str(refused.value)
     return str(refused.value)
@@ -123,7 +123,7 @@ async def works(store: EtcdStore) -> None:
 
 @pytest.fixture(params=[GRPCIO, HTTP2])
 def either_engine(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
-    monkeypatch.setenv(ENGINE, request.param)
+    monkeypatch.setenv(ENGINE_VARIABLE, request.param)
 
 
 @pytest.mark.usefixtures("either_engine")

@@ -71,7 +71,7 @@ class Parts:
             known=identity.masters,
             unauthorized=identity.refused,
             dial=identity.dial,
-            doubted=lambda stub: channel_of(stub).doubted(),
+            doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
             has_streams=lambda: self.streams.is_busy,
         )
         self.sleep = SleepSwitch(self.proxy.catalog, self.session.outbox)

@@ -76,7 +76,10 @@ class SimulatedAgent:
         self.name = name
         self.address = address
         self.session = MasterSession(
-            master.split(","), self, dial=self._dial, doubted=lambda stub: channel_of(stub).doubted()
+            master.split(","),
+            self,
+            dial=self._dial,
+            doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
         )
         # Its certificate, once it has joined a secure cluster.
         self.tls: Tls | None = None

@@ -1,6 +1,6 @@
-"""HTTP/2 without sockets: bytes and the time go in, events and bytes come out.
+"""Orchestra's own implementation of HTTP/2, without I/O: bytes and the time go in, events and bytes come out.
 
-`connection` is either end of a connection, `hpack` compresses header fields, and `grpc` has gRPC's messages,
-metadata and statuses. A section of RFC 9113 or RFC 7541 stands beside the rule that it sets. `aio/rpc` moves
-the bytes.
+Start reading at `connection`, which is the state machine of a client's or a server's connection. `hpack`
+compresses header fields, and `grpc` has gRPC's messages, metadata and statuses. Comments cite the section of
+RFC 9113 or RFC 7541 that sets each rule. `orchestra.aio.rpc` connects this package to sockets.
 """

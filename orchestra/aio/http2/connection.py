@@ -1,22 +1,23 @@
-"""Either end of an HTTP/2 connection. Source: RFC 9113.
+"""The state machine of an HTTP/2 connection, for clients and servers, without I/O. Source: RFC 9113.
 
     events = connection.receive(data, now)         # what the peer did
-    connection.sender.send_headers(stream, block)  # what this end does
+    connection.sender.send_headers(stream, block)  # what this side sends
     while data := connection.sender.take_output():
         socket.write(data)
 
-`stream` has the events, `sending` what an end sends, and `control` the frames of the connection as a whole.
-Here are the frames of streams.
+This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control`
+handles all other frames, `sending` produces the output, and `stream` defines the events. `orchestra.aio.rpc`
+drives it from sockets.
 """
 
 from typing import Final
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.control import Control, depends_on, error_code
+from orchestra.aio.http2.control import ControlFrames, error_code, stream_dependency
 from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode, StreamFailure
 from orchestra.aio.http2.frames import ACK, END_HEADERS, END_STREAM, HEADER, HEADER_BYTES, PADDED, PRIORITIZED
-from orchestra.aio.http2.hpack import Decoder, Fields, HpackError, TooManyFields
-from orchestra.aio.http2.limits import FRAME_COST, RESET_COST, IdleWork, Limits, Memory
+from orchestra.aio.http2.hpack import HeaderBlock, HpackDecoder, HpackError, TooManyFields
+from orchestra.aio.http2.limits import FRAME_COST, RESET_COST, Http2Limits, MemoryBudget, OverheadLimiter
 from orchestra.aio.http2.semantics import check_request, check_trailers, is_interim
 from orchestra.aio.http2.sending import Sender
 from orchestra.aio.http2.stream import (
@@ -25,87 +26,111 @@ from orchestra.aio.http2.stream import (
     DRAINED,
     GOING_AWAY,
     HEADERS,
-    PING_HELD,
+    PING_DELAYED,
     PONG,
     READY,
     RESET,
-    ROOM,
+    WRITABLE,
     Event,
-    Stream,
+    Http2Stream,
 )
 
-LIMITS: Final = Limits()
-# What tells a HEADERS frame that is a whole block and nothing else.
-_SHAPE: Final = PADDED | PRIORITIZED | END_HEADERS
-# Parts of a frame that are kept apart: small ones take more memory than their bytes.
-_PARTS_MAX: Final = 256
-# Fields of a request that count as memory; smaller ones are part of a stream's own cost.
-_HEAD_BYTES_FREE: Final = 4096
+DEFAULT_LIMITS: Final = Http2Limits()
+# The flags that show whether a HEADERS frame holds exactly one complete header block, without padding or
+# priority.
+_BLOCK_LAYOUT_FLAGS: Final = PADDED | PRIORITIZED | END_HEADERS
+# An incomplete frame's chunks are joined when there are more than this, because each chunk has a memory
+# overhead.
+_PARTIAL_CHUNKS_MAX: Final = 256
+# A request's header fields count against the server's memory budget only if they are larger than this.
+_UNCOUNTED_HEADER_BYTES: Final = 4096
 
 
-class Connection:
-    """Reads the peer's frames. `sender` writes this end's, and `control` pings and closes the connection.
+class Http2Connection:
+    """Parses the peer's frames into events. `sender` writes frames, and `control` pings and closes.
 
-    client: this end begins the streams. memory: what a server's connections share.
-    may_stall: sends the setting MAY_STALL.
-    `now` is in seconds, of a clock that never goes back.
+    client: whether this side is the client, which opens the streams.
+    memory: the memory budget that all connections of a server share.
+    may_stall: announces to the server that this client may be too busy to answer pings.
+    Each argument `now` is in seconds on a monotonic clock.
     """
 
     def __init__(
-        self, *, client: bool, limits: Limits = LIMITS, memory: Memory | None = None, may_stall: bool = False
+        self,
+        *,
+        client: bool,
+        limits: Http2Limits = DEFAULT_LIMITS,
+        memory: MemoryBudget | None = None,
+        may_stall: bool = False,
     ) -> None:
         self._client = client
         self._limits = limits
-        self._work = IdleWork(limits)
-        # A client holds only what it has asked for, so only servers limit memory.
-        self.sender = Sender(client, limits, Memory(1 << 62) if client else memory or Memory(), self._work)
-        self.control = Control(client, limits, self.sender, self._work, may_stall)
+        # Limits the rate of frames that serve no request, to defend against floods.
+        self._overhead = OverheadLimiter(limits)
+        if client:
+            # A client buffers only what it has requested, so only servers limit memory.
+            memory = MemoryBudget(1 << 62)
+        elif memory is None:
+            memory = MemoryBudget()
+        self.sender = Sender(client, limits, memory, self._overhead)
+        self.control = ControlFrames(client, limits, self.sender, self._overhead, may_stall)
         self.streams = self.sender.streams
-        # The last stream number that the peer has left out.
-        self._peer_skipped = 0
+        # The highest stream ID that the peer has skipped when it opened a later stream.
+        self._highest_skipped_id = 0
+        # The connection error, once there is one. All later input is ignored.
         self.failure: ConnectionFailure | None = None
-        self._decoder = Decoder(limits.header_list_bytes_max, limits.header_fields_max)
-        # The beginning of a frame, its size, and the size that it needs to have.
-        self._rest: list[bytes] = []
-        self._rest_bytes = 0
-        self._need = 0
+        self._decoder = HpackDecoder(limits.header_list_bytes_max, limits.header_fields_max)
+        # The chunks of an incomplete frame, and their total size.
+        self._partial_frame: list[bytes] = []
+        self._partial_bytes = 0
+        # The size that completes that frame, or only its header while its length is unknown.
+        self._needed_bytes = 0
+        # The connection preface that a server still expects, or b"".
         self._preface = b"" if client else frames.PREFACE
-        # The only kind of frame that may come next. Source: RFC 9113 §3.4, §6.10.
-        self._only: int | None = frames.SETTINGS
-        # A header block that CONTINUATION frames go on with: the stream, the flags, the parts.
+        # The only frame type that may come next, or None for any. Source: RFC 9113 §3.4, §6.10.
+        self._required_frame_type: int | None = frames.SETTINGS
+        # A header block that awaits CONTINUATION frames: stream ID, flags of its HEADERS frame, and
+        # fragments.
         self._block: tuple[int, int, list[bytes]] | None = None
         self._block_bytes = 0
-        # The connection's window is opened again at its half.
-        self._receive_left = max(limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
-        self._receive_low = self._receive_left >> 1
-        # When the frame or the header block began that is not complete.
-        self._begun_at: float | None = None
+        # The connection-level receive window. It is refilled once it falls below half of its full size.
+        self._receive_window = max(limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
+        self._refill_threshold = self._receive_window >> 1
+        # When the incomplete frame or header block began.
+        self._incomplete_since: float | None = None
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """What the peer did with these bytes. After CLOSED it is to be disconnected."""
-        self._work.now = now
+        """Parses received bytes, and returns the events. After a CLOSED event, close the socket."""
+        self._overhead.now = now
         if self.failure is None:
             try:
                 self._read(data)
-                if self.sender.unread_answers > self._limits.answers_bytes_max:
-                    raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "answers that nobody reads")
+                if self.sender.paused_output_bytes > self._limits.paused_output_bytes_max:
+                    raise ConnectionFailure(
+                        ErrorCode.ENHANCE_YOUR_CALM, "the peer does not read the responses"
+                    )
             except ConnectionFailure as failure:
                 self._fail(failure)
         return self.sender.take_events()
 
     @property
     def missing_bytes(self) -> int:
-        """How much is still to come of the frame that has begun."""
-        return self._need - self._rest_bytes if self._rest else 0
+        """How many more bytes the incomplete frame needs, or 0 if there is none."""
+        return self._needed_bytes - self._partial_bytes if self._partial_frame else 0
 
     def tick(self, now: float) -> list[Event]:
-        """Ends a connection whose peer leaves a beginning unfinished. To be called every few seconds."""
-        if self._begun_at is None:
-            self._begun_at = now
-        is_unfinished = self._only is not None or self._rest
-        seconds = now - self._begun_at
+        """Fails the connection if the preface, a frame or a header block stays incomplete for too long.
+
+        Call it every few seconds.
+        """
+        if self._incomplete_since is None:
+            self._incomplete_since = now
+        is_unfinished = self._required_frame_type is not None or self._partial_frame
+        seconds = now - self._incomplete_since
         if is_unfinished and self.failure is None and seconds > self._limits.unfinished_seconds_max:
-            self._fail(ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "a frame that does not end"))
+            self._fail(
+                ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "timed out waiting for the rest of a frame")
+            )
         return self.sender.take_events()
 
     def _fail(self, failure: ConnectionFailure) -> None:
@@ -119,8 +144,8 @@ class Connection:
     def _read(self, data: bytes) -> None:
         at = 0
         end = len(data)
-        if self._rest:
-            at = self._complete_rest(data)
+        if self._partial_frame:
+            at = self._continue_partial_frame(data)
         elif self._preface:
             at = self._read_preface(data)
             if not at:
@@ -130,25 +155,25 @@ class Connection:
         block_bytes_max = self._limits.header_block_bytes_max
         need = HEADER_BYTES
         while end - at >= HEADER_BYTES:
-            kind, flags, id = unpack(data, at)
-            length = kind >> 8
+            length_and_type, flags, id = unpack(data, at)
+            length = length_and_type >> 8
             if length > frame_bytes_max:
-                raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, f"a frame of {length} bytes")
+                raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, f"a frame is too large: {length} bytes")
             start = at + HEADER_BYTES
             stop = start + length
             if stop > end:
                 need = HEADER_BYTES + length
                 break
             at = stop
-            kind &= 0xFF
+            kind = length_and_type & 0xFF
             id &= frames.STREAM_ID_MAX
-            if self._only is not None:
+            if self._required_frame_type is not None:
                 self._check_order(kind, flags)
             try:
                 if kind == frames.DATA:
                     self._on_data(id, flags, data[start:stop])
                 elif kind == frames.HEADERS:
-                    if flags & _SHAPE == END_HEADERS and length <= block_bytes_max:
+                    if flags & _BLOCK_LAYOUT_FLAGS == END_HEADERS and length <= block_bytes_max:
                         self._on_block(id, flags, data[start:stop])
                     else:
                         self._on_headers(id, flags, data[start:stop])
@@ -159,53 +184,59 @@ class Connection:
                 else:
                     self.control.receive(kind, id, flags, data[start:stop])
             except StreamFailure as failure:
-                self._end_badly(id, failure)
+                self._reset_stream(id, failure)
         if at < end:
-            self._keep_rest(data[at:] if at else data, need)
+            self._buffer_partial_frame(data[at:] if at else data, need)
 
     def _check_order(self, kind: int, flags: int) -> None:
-        if kind != self._only or (kind == frames.SETTINGS and flags & ACK):
-            expected = "SETTINGS" if self._only == frames.SETTINGS else "CONTINUATION"
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"another frame where {expected} has to follow")
+        if kind != self._required_frame_type or (kind == frames.SETTINGS and flags & ACK):
+            expected = "SETTINGS" if self._required_frame_type == frames.SETTINGS else "CONTINUATION"
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"expected a {expected} frame")
         if kind == frames.SETTINGS:
-            self._only = None
+            self._required_frame_type = None
 
-    def _keep_rest(self, data: bytes, need: int) -> None:
-        """Keeps the beginning of a frame until all `need` bytes are there."""
-        self._rest.append(data)
-        self._rest_bytes = len(data)
-        self._need = need
+    def _buffer_partial_frame(self, data: bytes, need: int) -> None:
+        """Buffers the beginning of a frame until `need` bytes of it have arrived."""
+        self._partial_frame.append(data)
+        self._partial_bytes = len(data)
+        self._needed_bytes = need
         if self._block is None:
-            self._begun_at = self._work.now
+            self._incomplete_since = self._overhead.now
 
-    def _complete_rest(self, data: bytes) -> int:
-        """Reads the frame that has begun earlier, if its end is there; returns where the next one begins."""
+    def _continue_partial_frame(self, data: bytes) -> int:
+        """Adds data to the incomplete frame, and handles that frame once it is complete.
+
+        Returns the offset in `data` at which the next frame begins.
+        """
         at = 0
-        while self._rest and at < len(data):
-            part = data[at : at + self._need - self._rest_bytes]
+        while self._partial_frame and at < len(data):
+            part = data[at : at + self._needed_bytes - self._partial_bytes]
             at += len(part)
-            self._rest.append(part)
-            self._rest_bytes += len(part)
-            if self._rest_bytes == self._need:
-                whole = b"".join(self._rest)
-                self._rest.clear()
+            self._partial_frame.append(part)
+            self._partial_bytes += len(part)
+            if self._partial_bytes == self._needed_bytes:
+                whole = b"".join(self._partial_frame)
+                self._partial_frame.clear()
                 self._read(whole)
-            elif len(self._rest) > _PARTS_MAX:
-                self._rest = [b"".join(self._rest)]
+            elif len(self._partial_frame) > _PARTIAL_CHUNKS_MAX:
+                self._partial_frame = [b"".join(self._partial_frame)]
         return at
 
     def _read_preface(self, data: bytes) -> int:
-        """Where the first frame begins; 0 if the preface is incomplete. Source: RFC 9113 §3.4."""
+        """Checks the client's preface, and returns its length, or 0 if it is incomplete.
+
+        Source: RFC 9113 §3.4.
+        """
         size = len(self._preface)
         if data[:size] != self._preface[: len(data)]:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "the client does not speak HTTP/2")
         if len(data) < size:
-            self._keep_rest(data, size)
+            self._buffer_partial_frame(data, size)
             return 0
         self._preface = b""
         return size
 
-    def _end_badly(self, id: int, failure: StreamFailure) -> None:
+    def _reset_stream(self, id: int, failure: StreamFailure) -> None:
         """Resets one stream because of a stream error. Source: RFC 9113 §5.4.2."""
         stream = self.streams.get(id)
         if stream is None:
@@ -213,45 +244,45 @@ class Connection:
         else:
             self.sender.reset(stream, failure.code)
             self.sender.events.append((RESET, stream, failure.code, True))
-        self._work.charge(RESET_COST)
+        self._overhead.charge(RESET_COST)
 
-    def _stray(self, id: int, what: str) -> None:
-        """A frame for a stream on which the peer may send nothing. Source: RFC 9113 §5.1.
+    def _on_frame_for_inactive_stream(self, id: int, what: str) -> None:
+        """Handles a frame for a stream on which the peer may not send. Source: RFC 9113 §5.1.
 
-        Those that were on their way when this end reset the stream are ignored, and so are those for older
-        streams: no table of all that were reset is kept.
+        A frame that was in flight when this side reset its stream must be ignored. There is no table of reset
+        streams, so frames are ignored for all closed streams up to the highest ID that was reset.
         """
-        if self.control.is_idle(id) or id <= self._peer_skipped:
+        if self.control.is_idle(id) or id <= self._highest_skipped_id:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"{what} on idle stream {id}")
         if id in self.streams:
             raise StreamFailure(ErrorCode.STREAM_CLOSED, f"{what} after the stream's end")
-        if id > self.sender.reset_last:
+        if id > self.sender.highest_reset_id:
             raise ConnectionFailure(ErrorCode.STREAM_CLOSED, f"{what} on closed stream {id}")
-        self._work.charge(FRAME_COST)
+        self._overhead.charge(FRAME_COST)
 
     # Data. Source: RFC 9113 §6.1, §6.9.
 
     def _on_data(self, id: int, flags: int, payload: bytes) -> None:
         size = len(payload)
-        self._receive_left -= size
-        if self._receive_left < self._receive_low:
+        self._receive_window -= size
+        if self._receive_window < self._refill_threshold:
             self._open_window()
         stream = self.streams.get(id)
         if stream is None or stream.remote_ended:
-            self._stray(id, "data")
+            self._on_frame_for_inactive_stream(id, "data")
             return
-        # Padding counts too. An empty frame needs no window, which settings may have made negative.
-        stream.receive_left -= size
-        if stream.receive_left < 0 and size:
+        # Padding counts too. An empty frame is allowed even if a SETTINGS frame has made the window negative.
+        stream.receive_window -= size
+        if stream.receive_window < 0 and size:
             raise StreamFailure(ErrorCode.FLOW_CONTROL_ERROR, "more data than the stream's window")
         if flags & PADDED:
             payload = _without_padding(payload)
             self.sender.consumed(stream, size - len(payload))
         ended = flags & END_STREAM != 0
         if not payload and not ended:
-            self._work.charge(FRAME_COST)
-        if stream.body_left is not None:
-            _count_body(stream, len(payload), ended)
+            self._overhead.charge(FRAME_COST)
+        if stream.content_length_left is not None:
+            _check_content_length(stream, len(payload), ended)
         if ended:
             stream.remote_ended = True
             if stream.local_ended:
@@ -259,15 +290,16 @@ class Connection:
         self.sender.events.append((DATA, stream, payload, ended))
 
     def _open_window(self) -> None:
-        """Opens the connection's window, read or not: a slow reader holds up its own stream only.
+        """Refills the connection-level receive window, whether or not the data has been read.
 
-        Memory bounds what all streams keep.
+        So a slow reader blocks only its own stream. The memory budget bounds what all streams buffer
+        together.
         """
-        if self._receive_left < 0:
+        if self._receive_window < 0:
             raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window")
         whole = max(self._limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
-        self.sender.out.append(frames.window_update(0, whole - self._receive_left))
-        self._receive_left = whole
+        self.sender.output.append(frames.window_update(0, whole - self._receive_window))
+        self._receive_window = whole
 
     # Header blocks. Source: RFC 9113 §4.3, §6.2, §6.10, §8.1.
 
@@ -277,18 +309,18 @@ class Connection:
         if flags & PRIORITIZED:
             if len(payload) < 5:
                 raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "HEADERS without their priority")
-            if depends_on(payload) == id:
+            if stream_dependency(payload) == id:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "a stream that depends on itself")
             payload = payload[5:]
         if len(payload) > self._limits.header_block_bytes_max:
-            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "a header block too large")
+            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "a header block is too large")
         if flags & END_HEADERS:
             self._on_block(id, flags, payload)
             return
-        self._only = frames.CONTINUATION
+        self._required_frame_type = frames.CONTINUATION
         self._block = (id, flags, [payload])
         self._block_bytes = len(payload)
-        self._begun_at = self._work.now
+        self._incomplete_since = self._overhead.now
 
     def _on_continuation(self, id: int, flags: int, payload: bytes) -> None:
         if self._block is None or self._block[0] != id:
@@ -298,33 +330,35 @@ class Connection:
         self._block_bytes += len(payload)
         limits = self._limits
         if self._block_bytes > limits.header_block_bytes_max or len(parts) > limits.continuations_max:
-            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "a header block without end")
+            raise ConnectionFailure(
+                ErrorCode.ENHANCE_YOUR_CALM, "a header block is too large or has too many frames"
+            )
         if flags & END_HEADERS:
-            self._block = self._only = None
+            self._block = self._required_frame_type = None
             self._on_block(id, first_flags, b"".join(parts))
 
     def _on_block(self, id: int, flags: int, block: bytes) -> None:
-        # Blocks of streams that are closed change the table too. Source: RFC 9113 §4.3.
-        fields = self._decoder.kept.get(block) or self._decode(block)
+        # Decode first: the header blocks of closed streams change the HPACK table too. Source: RFC 9113 §4.3.
+        fields = self._decoder.cache.get(block) or self._decode(block)
         ended = flags & END_STREAM != 0
         stream = self.streams.get(id)
         if stream is None:
-            if self._client or id <= self.control.peer_last:
-                self._stray(id, "headers")
+            if self._client or id <= self.control.last_peer_stream_id:
+                self._on_frame_for_inactive_stream(id, "headers")
                 return
-            stream = self._begin(id, fields, ended)
+            stream = self._open_peer_stream(id, fields, ended)
         elif stream.remote_ended:
-            self._stray(id, "headers")
+            self._on_frame_for_inactive_stream(id, "headers")
             return
         elif fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
         elif self._client:
             if not ended and is_interim(fields.fields):
-                self._work.charge(FRAME_COST)
+                self._overhead.charge(FRAME_COST)
                 return
         else:
             check_trailers(fields.fields, ended)
-            if stream.body_left:
+            if stream.content_length_left:
                 raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "less data than the content-length")
         if ended:
             stream.remote_ended = True
@@ -332,7 +366,7 @@ class Connection:
                 self.sender.remove(stream)
         self.sender.events.append((HEADERS, stream, fields, ended))
 
-    def _decode(self, block: bytes) -> Fields:
+    def _decode(self, block: bytes) -> HeaderBlock:
         try:
             return self._decoder.decode(block)
         except TooManyFields as error:
@@ -340,15 +374,19 @@ class Connection:
         except HpackError as error:
             raise ConnectionFailure(ErrorCode.COMPRESSION_ERROR, str(error)) from None
 
-    def _begin(self, id: int, fields: Fields, ended: bool) -> Stream:
-        """A client's new stream. Source: RFC 9113 §5.1.1, §5.1.2."""
+    def _open_peer_stream(self, id: int, fields: HeaderBlock, ended: bool) -> Http2Stream:
+        """Opens the stream that a client has started with these header fields.
+
+        Source: RFC 9113 §5.1.1, §5.1.2.
+        """
+        # Clients use odd stream IDs.
         if not id & 1:
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"stream {id} is not a client's")
-        if id > self.control.peer_last + 2:
-            self._peer_skipped = id - 2
-        self.control.peer_last = id
-        if self.control.refuses or len(self.streams) >= self._limits.streams_max:
-            raise StreamFailure(ErrorCode.REFUSED_STREAM, "no more streams")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a client opened the even stream {id}")
+        if id > self.control.last_peer_stream_id + 2:
+            self._highest_skipped_id = id - 2
+        self.control.last_peer_stream_id = id
+        if self.control.refuses_new_streams or len(self.streams) >= self._limits.streams_max:
+            raise StreamFailure(ErrorCode.REFUSED_STREAM, "no more streams are accepted")
         if fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
         request = fields.request
@@ -356,36 +394,36 @@ class Connection:
             request = fields.request = check_request(fields.fields)
         stream = self.sender.new_stream(id)
         if request.content_length is not None:
-            stream.body_left = request.content_length
-            _count_body(stream, 0, ended)
+            stream.content_length_left = request.content_length
+            _check_content_length(stream, 0, ended)
         self.streams[id] = stream
-        if fields.size > _HEAD_BYTES_FREE and not self.sender.hold(stream, fields.size):
+        if fields.size > _UNCOUNTED_HEADER_BYTES and not self.sender.account_memory(stream, fields.size):
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "too many large header fields")
         return stream
 
     def _on_reset(self, id: int, payload: bytes) -> None:
         """Handles an RST_STREAM frame from the peer. Source: RFC 9113 §6.4."""
         if len(payload) != 4:
-            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "an RST_STREAM frame of another size")
+            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "an RST_STREAM frame has the wrong size")
         stream = self.streams.get(id)
         if stream is None:
             if self.control.is_idle(id):
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a reset of idle stream {id}")
-            self._work.charge(FRAME_COST)
+            self._overhead.charge(FRAME_COST)
             return
         self.sender.forget(stream)
         self.sender.events.append((RESET, stream, error_code(payload), True))
-        # A call that was answered is no waste: etcd's client cancels each single keep-alive.
-        if not stream.has_sent_head:
-            self._work.charge(RESET_COST)
+        # A reset after the response has begun is no abuse: etcd's client cancels each single keep-alive call.
+        if not stream.has_sent_headers:
+            self._overhead.charge(RESET_COST)
 
 
-def _count_body(stream: Stream, size: int, ended: bool) -> None:
+def _check_content_length(stream: Http2Stream, size: int, ended: bool) -> None:
     """Checks the data of a stream against its content-length. Source: RFC 9113 §8.1.1."""
-    assert stream.body_left is not None
-    stream.body_left -= size
-    if stream.body_left < 0 or (ended and stream.body_left):
-        raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "another size than the content-length")
+    assert stream.content_length_left is not None
+    stream.content_length_left -= size
+    if stream.content_length_left < 0 or (ended and stream.content_length_left):
+        raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "the body's size differs from its content-length")
 
 
 def _without_padding(payload: bytes) -> bytes:
@@ -396,6 +434,17 @@ def _without_padding(payload: bytes) -> bytes:
 
 
 __all__ = (
-    "CLOSED", "DATA", "DRAINED", "GOING_AWAY", "HEADERS", "PING_HELD", "PONG", "READY", "RESET", "ROOM",
-    "Connection", "Event", "Stream",
+    "CLOSED",
+    "DATA",
+    "DRAINED",
+    "GOING_AWAY",
+    "HEADERS",
+    "PING_DELAYED",
+    "PONG",
+    "READY",
+    "RESET",
+    "WRITABLE",
+    "Event",
+    "Http2Connection",
+    "Http2Stream",
 )  # fmt: skip

@@ -1,4 +1,8 @@
-"""Frames that concern the connection as a whole: settings, pings, windows, and its end."""
+"""Handles HTTP/2's control frames: SETTINGS, WINDOW_UPDATE, PING, GOAWAY, PRIORITY and PUSH_PROMISE.
+
+`Http2Connection` parses the input, and passes these frames here. Most of them cost the peer nothing to send,
+so they are charged to an `OverheadLimiter`, which closes a connection that floods this side.
+"""
 
 import struct
 from collections.abc import Callable
@@ -7,35 +11,44 @@ from typing import Final
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode, StreamFailure
 from orchestra.aio.http2.frames import ACK
-from orchestra.aio.http2.limits import FRAME_COST, WINDOW_UPDATE_BYTES_FREE, IdleWork, Limits
+from orchestra.aio.http2.limits import FRAME_COST, SMALL_WINDOW_UPDATE_BYTES, Http2Limits, OverheadLimiter
 from orchestra.aio.http2.sending import Sender
-from orchestra.aio.http2.stream import DRAINED, GOING_AWAY, PING_HELD, PONG, READY
+from orchestra.aio.http2.stream import DRAINED, GOING_AWAY, PING_DELAYED, PONG, READY
 
-# The ping whose answer says that the peer has read the GOAWAY before it.
-_DRAIN: Final = b"draining"
+# The payload of the ping that follows a first GOAWAY. Its acknowledgment proves that the peer has read the
+# GOAWAY.
+_DRAIN_PING_PAYLOAD: Final = b"draining"
 _REASON_BYTES_MAX: Final = 200
 _ERROR_CODES: Final = {code.to_bytes(4, "big"): code for code in ErrorCode}
 
 
-class Control:
-    """Checks and answers these frames, and tells the sender what they change."""
+class ControlFrames:
+    """Validates and answers one connection's control frames, and applies them to its `Sender`."""
 
-    def __init__(self, client: bool, limits: Limits, sender: Sender, work: IdleWork, may_stall: bool) -> None:
+    def __init__(
+        self, client: bool, limits: Http2Limits, sender: Sender, overhead: OverheadLimiter, may_stall: bool
+    ) -> None:
         self._client = client
         self._sender = sender
-        self._work = work
+        self._overhead = overhead
+        # The peer's setting MAX_CONCURRENT_STREAMS.
         self.peer_streams_max = frames.STREAM_ID_MAX
+        # Whether the client has announced that it may be too busy to answer pings.
         self.peer_may_stall = False
-        # The last stream that the peer has begun.
-        self.peer_last = 0
-        self._ping_pace = limits.ping_pace_seconds
-        # The ping that waits for its answer, and until when a new one would wait.
-        self._held_ping = b""
-        self._holds_until = 0.0
+        # The highest ID of a stream that the peer has opened.
+        self.last_peer_stream_id = 0
+        # After an acknowledged ping, the acknowledgment of the next one is delayed, because some clients ping
+        # after every response. These are the delay in seconds, the payload of the delayed ping (or b""), and
+        # the time until which a new ping is delayed.
+        self._ping_delay_seconds = limits.ping_delay_seconds
+        self._delayed_ping = b""
+        self._delays_pings_until = 0.0
+        # Whether the peer's first SETTINGS frame has arrived.
         self._is_ready = False
+        # Whether `drain()` waits for the acknowledgment of its ping.
         self._is_draining = False
-        # No new streams of the peer.
-        self.refuses = False
+        # Whether the final GOAWAY has been sent.
+        self.refuses_new_streams = False
         own = {
             frames.MAX_CONCURRENT_STREAMS: limits.streams_max,
             frames.INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
@@ -47,49 +60,50 @@ class Control:
         if client:
             own[frames.ENABLE_PUSH] = 0
             own.pop(frames.MAX_CONCURRENT_STREAMS)
-            self._sender.out.append(frames.PREFACE)
-        self._sender.out.append(frames.settings(own))
-        more = limits.connection_window_bytes - frames.WINDOW_BYTES_DEFAULT
-        if more > 0:
-            self._sender.out.append(frames.window_update(0, more))
+            self._sender.output.append(frames.PREFACE)
+        self._sender.output.append(frames.settings(own))
+        increment = limits.connection_window_bytes - frames.WINDOW_BYTES_DEFAULT
+        if increment > 0:
+            self._sender.output.append(frames.window_update(0, increment))
 
     def receive(self, kind: int, id: int, flags: int, payload: bytes) -> None:
-        """Takes a frame. It ignores those of unknown kinds. Source: RFC 9113 §5.5."""
+        """Handles one control frame. Frames of unknown types are ignored. Source: RFC 9113 §5.5."""
         if kind in _HANDLERS:
             _HANDLERS[kind](self, id, flags, payload)
         else:
-            self._work.charge(FRAME_COST)
+            self._overhead.charge(FRAME_COST)
 
     def is_idle(self, id: int) -> bool:
-        """Whether nobody has begun the stream yet. Source: RFC 9113 §5.1."""
+        """Whether neither side has opened the stream yet. Source: RFC 9113 §5.1."""
+        # Clients use odd stream IDs.
         own = bool(id & 1) == self._client
-        return id == 0 or id > (self._sender.own_last if own else self.peer_last)
+        return id == 0 or id > (self._sender.last_local_stream_id if own else self.last_peer_stream_id)
 
     # Settings. Source: RFC 9113 §6.5.
 
     def _on_settings(self, id: int, flags: int, payload: bytes) -> None:
         if id:
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "SETTINGS of a stream")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "SETTINGS with a stream ID")
         if len(payload) % 6 or (flags & ACK and payload):
-            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a SETTINGS frame of another size")
-        self._work.charge(FRAME_COST)
+            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a SETTINGS frame has the wrong size")
+        self._overhead.charge(FRAME_COST)
         if flags & ACK:
             self._sender.settings_acknowledged()
             return
         for setting, value in struct.iter_unpack(">HI", payload):
-            self._set(setting, value)
-        self._sender.out.append(frames.frame(frames.SETTINGS, ACK, 0))
+            self._apply_setting(setting, value)
+        self._sender.output.append(frames.frame(frames.SETTINGS, ACK, 0))
         if not self._is_ready:
             self._is_ready = True
             self._sender.events.append((READY, None, None, False))
-        self._sender.pump()
+        self._sender.send_pending()
 
-    def _set(self, setting: int, value: int) -> None:
+    def _apply_setting(self, setting: int, value: int) -> None:
         """Checks and applies one of the peer's settings. Source: RFC 9113 §6.5.2."""
-        self._work.charge(FRAME_COST)
+        self._overhead.charge(FRAME_COST)
         if setting == frames.HEADER_TABLE_SIZE:
             if value < frames.HEADER_TABLE_BYTES_DEFAULT:
-                self._sender.drop_table()
+                self._sender.disable_header_table()
         elif setting == frames.ENABLE_PUSH:
             if value > (0 if self._client else 1):
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"ENABLE_PUSH {value}")
@@ -102,136 +116,139 @@ class Control:
         elif setting == frames.MAX_FRAME_SIZE:
             if not frames.FRAME_BYTES_DEFAULT <= value <= frames.FRAME_BYTES_MAX:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"MAX_FRAME_SIZE {value}")
-            self._sender.limit_frames(value)
+            self._sender.set_peer_max_frame_size(value)
 
     # Windows. Source: RFC 9113 §6.9.
 
     def _on_window(self, id: int, _: int, payload: bytes) -> None:
         if len(payload) != 4:
-            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a WINDOW_UPDATE frame of another size")
-        more = int.from_bytes(payload, "big") & frames.WINDOW_BYTES_MAX
-        if more < WINDOW_UPDATE_BYTES_FREE:
-            self._work.charge(FRAME_COST)
+            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a WINDOW_UPDATE frame has the wrong size")
+        increment = int.from_bytes(payload, "big") & frames.WINDOW_BYTES_MAX
+        if increment < SMALL_WINDOW_UPDATE_BYTES:
+            self._overhead.charge(FRAME_COST)
         if id == 0:
-            if not more:
+            if not increment:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "a WINDOW_UPDATE of 0")
-            self._sender.widen_connection(more)
+            self._sender.widen_connection(increment)
         else:
             stream = self._sender.streams.get(id)
             if stream is None:
                 if self.is_idle(id):
-                    raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a window of idle stream {id}")
-                self._work.charge(FRAME_COST)
+                    raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"WINDOW_UPDATE on idle stream {id}")
+                self._overhead.charge(FRAME_COST)
                 return
-            if not more:
+            if not increment:
                 raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "a WINDOW_UPDATE of 0")
-            self._sender.widen_stream(stream, more)
+            self._sender.widen_stream(stream, increment)
 
     # Pings. Source: RFC 9113 §6.7.
 
     def ping(self, payload: bytes) -> None:
-        """Sends a ping of 8 bytes; its answer is a PONG."""
-        self._sender.out.append(frames.frame(frames.PING, 0, 0, payload))
+        """Sends a PING with a payload of 8 bytes. Its acknowledgment causes a PONG event."""
+        self._sender.output.append(frames.frame(frames.PING, 0, 0, payload))
 
     def _on_ping(self, id: int, flags: int, payload: bytes) -> None:
         if id:
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PING of a stream")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PING with a stream ID")
         if len(payload) != 8:
-            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a PING frame of another size")
-        self._work.charge(FRAME_COST)
+            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a PING frame has the wrong size")
+        self._overhead.charge(FRAME_COST)
         if not flags & ACK:
-            self._pinged(payload)
-        elif self._is_draining and payload == _DRAIN:
+            self._acknowledge_or_delay(payload)
+        elif self._is_draining and payload == _DRAIN_PING_PAYLOAD:
             self._is_draining = False
             self.close()
             self._sender.events.append((DRAINED, None, None, False))
         else:
             self._sender.events.append((PONG, None, payload, False))
 
-    def _pinged(self, payload: bytes) -> None:
-        """Answers at once, or holds the ping. A peer that does not wait for answers gets them at once."""
-        now = self._work.now
-        holds = now < self._holds_until and not self._held_ping
+    def _acknowledge_or_delay(self, payload: bytes) -> None:
+        """Acknowledges a ping, or delays that if the previous acknowledgment was recent.
+
+        If a ping is already being delayed, both are acknowledged at once.
+        """
+        now = self._overhead.now
+        holds = now < self._delays_pings_until and not self._delayed_ping
         self.answer_ping(now)
-        self._held_ping = payload
+        self._delayed_ping = payload
         if holds:
-            self._sender.events.append((PING_HELD, None, self._ping_pace, False))
+            self._sender.events.append((PING_DELAYED, None, self._ping_delay_seconds, False))
         else:
             self.answer_ping(now)
 
     def answer_ping(self, now: float) -> None:
-        """Answers the ping that is held, if there is one."""
-        if self._held_ping:
-            self._sender.out.append(frames.frame(frames.PING, ACK, 0, self._held_ping))
-            self._held_ping = b""
-            self._holds_until = now + self._ping_pace
+        """Acknowledges the delayed ping, if there is one."""
+        if self._delayed_ping:
+            self._sender.output.append(frames.frame(frames.PING, ACK, 0, self._delayed_ping))
+            self._delayed_ping = b""
+            self._delays_pings_until = now + self._ping_delay_seconds
 
-    # The end. Source: RFC 9113 §6.8.
+    # Shutdown. Source: RFC 9113 §6.8.
 
     def drain(self) -> None:
-        """Refuses new streams without losing one: those that the peer begins before it knows are served.
+        """Starts a graceful shutdown. Streams that the peer opens before it reads GOAWAY are served.
 
-        DRAINED follows when the peer knows. Open streams go on.
+        A DRAINED event follows once the peer has read it. Open streams continue.
         """
-        if not self.refuses and not self._is_draining:
+        if not self.refuses_new_streams and not self._is_draining:
             self._is_draining = True
             self._goaway(frames.STREAM_ID_MAX, ErrorCode.NO_ERROR, "")
-            self.ping(_DRAIN)
+            self.ping(_DRAIN_PING_PAYLOAD)
 
     def close(self, code: ErrorCode = ErrorCode.NO_ERROR, reason: str = "") -> None:
-        """Refuses new streams of the peer at once; those that are open go on."""
-        self.refuses = True
-        self._goaway(self.peer_last, code, reason)
+        """Sends the final GOAWAY, and refuses new streams from now on. Open streams continue."""
+        self.refuses_new_streams = True
+        self._goaway(self.last_peer_stream_id, code, reason)
 
     def _goaway(self, last: int, code: ErrorCode, reason: str) -> None:
         payload = last.to_bytes(4, "big") + code.to_bytes(4, "big") + reason.encode()[:_REASON_BYTES_MAX]
-        self._sender.out.append(frames.frame(frames.GOAWAY, 0, 0, payload))
+        self._sender.output.append(frames.frame(frames.GOAWAY, 0, 0, payload))
 
     def _on_goaway(self, id: int, _: int, payload: bytes) -> None:
         if id:
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "GOAWAY of a stream")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "GOAWAY with a stream ID")
         if len(payload) < 8:
-            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a GOAWAY frame of another size")
-        # Whoever hears of it looks at all streams.
-        self._work.charge(FRAME_COST + len(self._sender.streams) // 8)
+            raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a GOAWAY frame has the wrong size")
+        # The cost grows with the number of streams, because the handler of the event visits all of them.
+        self._overhead.charge(FRAME_COST + len(self._sender.streams) // 8)
         self._sender.going_away = True
         last = int.from_bytes(payload[:4], "big") & frames.STREAM_ID_MAX
         reason = payload[8 : 8 + _REASON_BYTES_MAX].decode("utf-8", "replace")
         self._sender.events.append((GOING_AWAY, None, (last, error_code(payload[4:8]), reason), False))
 
-    # Others.
+    # Frames that have no effect or are forbidden.
 
     def _on_priority(self, id: int, _: int, payload: bytes) -> None:
-        """Priorities are checked and change nothing. Source: RFC 9113 §5.3.2, §6.3."""
-        self._work.charge(FRAME_COST)
+        """Validates a PRIORITY frame, and otherwise ignores it. Source: RFC 9113 §5.3.2, §6.3."""
+        self._overhead.charge(FRAME_COST)
         if id == 0:
-            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PRIORITY of no stream")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PRIORITY without a stream ID")
         failure = ConnectionFailure if self.is_idle(id) else StreamFailure
         if len(payload) != 5:
-            raise failure(ErrorCode.FRAME_SIZE_ERROR, "a PRIORITY frame of another size")
-        if depends_on(payload) == id:
+            raise failure(ErrorCode.FRAME_SIZE_ERROR, "a PRIORITY frame has the wrong size")
+        if stream_dependency(payload) == id:
             raise failure(ErrorCode.PROTOCOL_ERROR, "a stream that depends on itself")
 
     def _on_push(self, *_: object) -> None:
-        """Clients may not push, and this end's settings forbid it to servers. Source: RFC 9113 §8.4."""
+        """Rejects a push: clients may not push, and our settings forbid it to servers (RFC 9113 §8.4)."""
         raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "PUSH_PROMISE, which is not allowed")
 
 
-_HANDLERS: Final[dict[int, Callable[[Control, int, int, bytes], None]]] = {
-    frames.PRIORITY: Control._on_priority,
-    frames.SETTINGS: Control._on_settings,
-    frames.PUSH_PROMISE: Control._on_push,
-    frames.PING: Control._on_ping,
-    frames.GOAWAY: Control._on_goaway,
-    frames.WINDOW_UPDATE: Control._on_window,
+_HANDLERS: Final[dict[int, Callable[[ControlFrames, int, int, bytes], None]]] = {
+    frames.PRIORITY: ControlFrames._on_priority,
+    frames.SETTINGS: ControlFrames._on_settings,
+    frames.PUSH_PROMISE: ControlFrames._on_push,
+    frames.PING: ControlFrames._on_ping,
+    frames.GOAWAY: ControlFrames._on_goaway,
+    frames.WINDOW_UPDATE: ControlFrames._on_window,
 }
 
 
-def depends_on(priority: bytes) -> int:
-    """The stream that a priority names. Source: RFC 7540 §5.3.1."""
+def stream_dependency(priority: bytes) -> int:
+    """Returns the stream dependency in the priority fields of a frame. Source: RFC 7540 §5.3.1."""
     return int.from_bytes(priority[:4], "big") & frames.STREAM_ID_MAX
 
 
 def error_code(payload: bytes) -> ErrorCode:
-    """An unknown code means INTERNAL_ERROR. Source: RFC 9113 §7."""
+    """Decodes an error code of four bytes. An unknown code means INTERNAL_ERROR. Source: RFC 9113 §7."""
     return _ERROR_CODES.get(payload, ErrorCode.INTERNAL_ERROR)

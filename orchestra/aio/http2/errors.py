@@ -1,4 +1,4 @@
-"""Error codes, and the errors that end a connection or a stream."""
+"""HTTP/2's error codes, and the exceptions for its connection errors and stream errors."""
 
 from enum import IntEnum
 
@@ -23,7 +23,7 @@ class ErrorCode(IntEnum):
 
 
 class Http2Error(Exception):
-    """The peer has broken a rule or a limit."""
+    """The peer has violated the protocol or exceeded a limit."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(reason)
@@ -32,8 +32,8 @@ class Http2Error(Exception):
 
 
 class ConnectionFailure(Http2Error):
-    """Ends the connection with GOAWAY. Source: RFC 9113 §5.4.1."""
+    """A connection error, which closes the connection with GOAWAY. Source: RFC 9113 §5.4.1."""
 
 
 class StreamFailure(Http2Error):
-    """Ends one stream with RST_STREAM. Source: RFC 9113 §5.4.2."""
+    """A stream error, which closes one stream with RST_STREAM. Source: RFC 9113 §5.4.2."""

@@ -1,8 +1,9 @@
-"""The layout of frames. Source: RFC 9113 §4.1, §6."""
+"""The constants and the binary layout of HTTP/2 frames. Source: RFC 9113 §4.1, §6."""
 
 import struct
 from typing import Final
 
+# Frame types.
 DATA: Final = 0x0
 HEADERS: Final = 0x1
 PRIORITY: Final = 0x2
@@ -14,6 +15,7 @@ GOAWAY: Final = 0x7
 WINDOW_UPDATE: Final = 0x8
 CONTINUATION: Final = 0x9
 
+# Flags. PRIORITIZED is the RFC's flag PRIORITY.
 END_STREAM: Final = 0x1
 ACK: Final = 0x1
 END_HEADERS: Final = 0x4
@@ -38,23 +40,24 @@ MAX_CONCURRENT_STREAMS: Final = 0x3
 INITIAL_WINDOW_SIZE: Final = 0x4
 MAX_FRAME_SIZE: Final = 0x5
 MAX_HEADER_LIST_SIZE: Final = 0x6
-# Orchestra's own, which other servers ignore (RFC 9113 §5.5): the client may be too busy to answer pings.
+# Orchestra's own setting, which other servers ignore (RFC 9113 §5.5): the client may be too busy to answer
+# pings.
 MAY_STALL: Final = 0xF0C0
 
-# Length and type in one number, flags, stream.
+# A frame header: the 24-bit length and the 8-bit type as one number, the flags, and the stream ID.
 HEADER: Final = struct.Struct(">IBI")
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """One frame."""
+    """Encodes a frame of the type `kind`."""
     return HEADER.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
 def settings(values: dict[int, int]) -> bytes:
-    """A SETTINGS frame."""
+    """Encodes a SETTINGS frame."""
     return frame(SETTINGS, 0, 0, b"".join(struct.pack(">HI", *item) for item in values.items()))
 
 
 def window_update(stream: int, size: int) -> bytes:
-    """A WINDOW_UPDATE frame; stream 0 is the connection."""
+    """Encodes a WINDOW_UPDATE frame. Stream 0 means the whole connection."""
     return frame(WINDOW_UPDATE, 0, stream, size.to_bytes(4, "big"))

@@ -1,101 +1,110 @@
-"""What a peer may make this end hold and do. The defaults are far above what ordinary clients need."""
+"""Limits on the memory and the CPU time that an HTTP/2 peer can make this process use.
+
+They defend against floods of frames and against peers that do not read. The defaults are far above what
+ordinary clients need. "Overhead" is the work that a peer causes and that serves no request.
+"""
 
 from typing import Final, NamedTuple
 
 from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode
 
-# Work is counted in units of about a microsecond. What a call needs costs nothing here.
+# The costs of overhead, in units of about a microsecond of CPU time.
 #
-# A frame that asks for nothing: a ping, an empty frame, a priority, a window opened by a few bytes.
+# The cost of a frame that requests nothing, such as a PING, a PRIORITY or an empty DATA frame.
 FRAME_COST: Final = 1
-# A stream that the peer cancels before its answer, or gets reset by breaking a rule.
+# The cost of a stream that the peer cancels before its response, or that is reset for a protocol violation.
 RESET_COST: Final = 10
-# Smaller updates of a window cost a FRAME_COST. Programs that answer each message with one send fewer
-# than 10,000 a second.
-WINDOW_UPDATE_BYTES_FREE: Final = 1024
-# Parts of a message that are cut this small by the peer's window cost a FRAME_COST.
-PART_BYTES_FREE: Final = 256
+# A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. Clients that send such an update for each
+# message send fewer than 10,000 a second, and so stay within the limit.
+SMALL_WINDOW_UPDATE_BYTES: Final = 1024
+# A DATA frame that the peer's small window forces to be shorter than this costs FRAME_COST.
+SMALL_DATA_FRAME_BYTES: Final = 256
 
 
-class Limits(NamedTuple):
-    """Bounds of one connection. Past one of them the stream or the connection ends with the right code.
+class Http2Limits(NamedTuple):
+    """The limits of one connection. Exceeding a limit resets the stream or closes the connection."""
 
-    streams_max: open streams that the peer has begun. Others are refused, and can be tried again.
-    stream_window_bytes: what a peer may send on a stream before the reader takes it.
-    connection_window_bytes: the same for what is on its way on all streams.
-    frame_bytes_max: of one frame's payload.
-    header_list_bytes_max: of decoded fields, as RFC 9113 §10.5.1 counts them.
-    header_fields_max: their number: a byte can stand for a field, and a field costs more than its bytes.
-    header_block_bytes_max: of encoded fields, with all CONTINUATION frames.
-    continuations_max: CONTINUATION frames of a block. A block in full frames has a sixteenth of them.
-    idle_work_max, idle_work_per_second: work that serves no call, at once and for good. Enough to cancel
-        20,000 calls at once and 5,000 a second, or for ten times as many pings: less than a tenth of a core.
-    answers_bytes_max: what is written while the peer does not read: answers to pings, settings and requests.
-    flush_bytes: data that is handed to the socket before it says whether it takes more.
-    unfinished_seconds_max: from the beginning of a connection to its settings, and from the beginning of a
-        frame or a header block to its end. The largest frame takes as long at 35 kbit/s.
-    ping_pace_seconds: a ping that follows an answer sooner than this waits that long for its own. grpc-go and
-        grpcio ping after each response to measure the bandwidth, which would double a call's system calls.
-    """
-
+    # Open streams that the peer has started. Further streams are refused, and the peer may retry them.
     streams_max: int = 4096
+    # How much the peer may send on a stream before the application reads it.
     stream_window_bytes: int = 1 << 20
+    # How much the peer may have in flight on all streams together.
     connection_window_bytes: int = 16 << 20
+    # The payload of one frame.
     frame_bytes_max: int = 1 << 18
+    # The decoded fields of one header block, as RFC 9113 §10.5.1 counts their size.
     header_list_bytes_max: int = 256 << 10
+    # The number of these fields. One byte can encode a whole field, which costs much more to process.
     header_fields_max: int = 1024
+    # One encoded header block, including all its CONTINUATION frames.
     header_block_bytes_max: int = 256 << 10
+    # The CONTINUATION frames of one header block. The largest block needs 16 frames of the default size.
     continuations_max: int = 256
-    idle_work_max: int = 200_000
-    idle_work_per_second: int = 50_000
-    answers_bytes_max: int = 4 << 20
+    # The rate limit for overhead: the burst size, and the sustained rate. They allow 20,000 cancelled calls
+    # at once and 5,000 a second, or ten times as many pings. That takes less than a tenth of a core.
+    overhead_burst: int = 200_000
+    overhead_per_second: int = 50_000
+    # Output that piles up while the peer does not read, such as acknowledgments and response headers.
+    paused_output_bytes_max: int = 4 << 20
+    # How much DATA is handed to the socket at once, before the socket has a chance to signal back-pressure.
     flush_bytes: int = 1 << 20
+    # The time from a connection's start to the peer's SETTINGS, and from the start of a frame or a header
+    # block to its end. The largest frame takes this long at 35 kbit/s.
     unfinished_seconds_max: float = 60.0
-    ping_pace_seconds: float = 0.0
+    # A ping that arrives within this time after the previous acknowledgment is acknowledged this much later.
+    # grpc-go and grpcio ping after each response to measure the bandwidth, and immediate acknowledgments
+    # would double the system calls of each call.
+    ping_delay_seconds: float = 0.0
 
 
-class IdleWork:
-    """A leaky bucket for the work that a peer causes and that serves no call. now: set by its connection."""
+class OverheadLimiter:
+    """A leaky bucket that limits the overhead of one connection."""
 
     __slots__ = ("_charged_at", "_limits", "level", "now")
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Http2Limits) -> None:
         self._limits = limits
-        self.level = self.now = self._charged_at = 0.0
+        # The overhead in the bucket, as of `_charged_at`.
+        self.level = 0.0
+        self._charged_at = 0.0
+        # The current time in seconds. The connection sets it before it parses input.
+        self.now = 0.0
 
     def charge(self, cost: int) -> None:
-        """Adds work. Raises: ConnectionFailure when the bucket overflows."""
-        leaked = (self.now - self._charged_at) * self._limits.idle_work_per_second
+        """Adds overhead. Raises: ConnectionFailure when the bucket overflows."""
+        leaked = (self.now - self._charged_at) * self._limits.overhead_per_second
         self._charged_at = self.now
         self.level = max(0.0, self.level - leaked) + cost
-        if self.level > self._limits.idle_work_max:
-            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "too much that serves no call")
+        if self.level > self._limits.overhead_burst:
+            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that belong to no call")
 
 
-# Messages that all connections of a server hold: parts of requests, requests that their handlers have not
-# read or work with, and responses that their callers do not take.
+# The message bytes that all connections of a server may buffer together: incomplete requests, requests that
+# their handlers have not read or are still processing, and responses that their clients have not read.
 HELD_BYTES_MAX: Final = 512 << 20
 
 
-class Memory:
-    """Counts the bytes that the connections of a server hold for their peers.
+class MemoryBudget:
+    """Counts the bytes that the connections of a server buffer for their peers.
 
-    Once all together hold more than bytes_max, a connection may hold no more than an equal share. So a
-    connection that holds little is not affected by others that hold much.
-
-    Bound: bytes_max, and a message for each call.
+    Once the total exceeds `bytes_max`, each connection may hold no more than an equal share of it. So a
+    connection that holds little is not affected by others that hold much. The total can exceed `bytes_max` by
+    one message for each call.
     """
 
-    __slots__ = ("bytes_max", "held", "holders")
+    __slots__ = ("bytes_max", "held_bytes", "holders")
 
     def __init__(self, bytes_max: int = HELD_BYTES_MAX) -> None:
         self.bytes_max = bytes_max
-        self.held = 0
-        # Connections that hold something.
+        self.held_bytes = 0
+        # The number of connections that hold at least one byte.
         self.holders = 0
 
     def change(self, before: int, after: int) -> bool:
-        """A connection holds another number of bytes; returns whether it may."""
-        self.held += after - before
-        self.holders += bool(after) - bool(before)
-        return after <= before or self.held <= self.bytes_max or after * self.holders <= self.bytes_max
+        """Records that a connection now holds `after` bytes instead of `before`. Returns whether it may."""
+        self.held_bytes += after - before
+        if after and not before:
+            self.holders += 1
+        elif before and not after:
+            self.holders -= 1
+        return after <= before or self.held_bytes <= self.bytes_max or after * self.holders <= self.bytes_max

@@ -1,187 +1,216 @@
-"""What an end sends: header blocks, and data as far as the peer's windows and the socket have room.
+"""The sending half of an HTTP/2 connection: it encodes frames, and applies flow control. It does no I/O.
 
-Data that has no room waits in its stream, and streams take turns.
+Header blocks are sent at once. Data is sent as far as the peer's flow-control windows and the socket allow.
+The rest is queued in its stream, and streams with queued data are served round-robin. Each `Http2Connection`
+has one `Sender`, which also holds the table of open streams and accounts for their memory.
 """
 
 from collections import OrderedDict, deque
-from typing import Any, Final
+from typing import Final
 
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode, StreamFailure
 from orchestra.aio.http2.frames import END_HEADERS, END_STREAM, HEADER
-from orchestra.aio.http2.limits import FRAME_COST, PART_BYTES_FREE, IdleWork, Limits, Memory
-from orchestra.aio.http2.stream import RESET, ROOM, Event, Stream
+from orchestra.aio.http2.limits import (
+    FRAME_COST,
+    SMALL_DATA_FRAME_BYTES,
+    Http2Limits,
+    MemoryBudget,
+    OverheadLimiter,
+)
+from orchestra.aio.http2.stream import RESET, WRITABLE, Event, Http2Stream, PendingFrames
 
-# Larger frames of this end gain nothing, and keep other streams waiting.
+# Sending larger frames than this gains nothing, and keeps other streams waiting.
 _OWN_FRAME_BYTES_MAX: Final = 1 << 18
-# A new size of the header table: none. Source: RFC 7541 §6.3.
+# HPACK's dynamic table size update with the size 0. Source: RFC 7541 §6.3.
 _NO_TABLE: Final = b"\x20"
 
 
 class Sender:
-    """The sending half of a connection. out: frames for the socket. events: for the connection's owner."""
+    """Collects the frames to send on one connection. Its owner writes `take_output()` to the socket."""
 
-    def __init__(self, client: bool, limits: Limits, memory: Memory, work: IdleWork) -> None:
-        self.streams: dict[int, Stream] = {}
-        self._work = work
+    def __init__(
+        self, client: bool, limits: Http2Limits, memory: MemoryBudget, overhead: OverheadLimiter
+    ) -> None:
+        # The open and half-closed streams, by ID.
+        self.streams: dict[int, Http2Stream] = {}
+        self._overhead = overhead
         self._limits = limits
         self._memory = memory
-        self._held = 0
+        # The sum of the streams' `held_bytes`, which is this connection's part of the memory budget.
+        self._held_bytes = 0
+        # Events for the connection's owner, from both receiving and sending.
         self.events: list[Event] = []
-        self.out: list[Any] = []
-        # Data that the next output still has room for; none while the socket takes nothing.
-        self._flush_left = limits.flush_bytes
+        # Encoded frames, and pieces of them, that `take_output()` has not returned yet.
+        self.output: list[bytes | memoryview] = []
+        # How much more DATA may be added before the next `take_output()`. It is 0 while paused.
+        self._flush_bytes_left = limits.flush_bytes
+        # Whether the socket's write buffer is full.
         self._paused = False
-        self.unread_answers = 0
-        self._send_left = frames.WINDOW_BYTES_DEFAULT
-        self._peer_window = frames.WINDOW_BYTES_DEFAULT
+        # Frames other than DATA are written even while paused. `Http2Connection` enforces a limit on this
+        # count.
+        self.paused_output_bytes = 0
+        # The connection-level flow-control window for sending.
+        self._connection_window = frames.WINDOW_BYTES_DEFAULT
+        # The peer's settings INITIAL_WINDOW_SIZE and MAX_FRAME_SIZE.
+        self._initial_send_window = frames.WINDOW_BYTES_DEFAULT
         self._peer_frame_bytes = frames.FRAME_BYTES_DEFAULT
-        # What the peer may send on a new stream. Source: RFC 9113 §6.9.2.
-        self._own_window = max(limits.stream_window_bytes, frames.WINDOW_BYTES_DEFAULT)
-        # Streams with data that their own windows have room for.
-        self.turns: OrderedDict[int, Stream] = OrderedDict()
-        # Goes before the next header block. Longer blocks than this need more than a frame.
+        # What the peer may send on a new stream. Until it has acknowledged our settings, that is at least the
+        # protocol's default. Source: RFC 9113 §6.9.2.
+        self._initial_receive_window = max(limits.stream_window_bytes, frames.WINDOW_BYTES_DEFAULT)
+        # The round-robin queue, by ID, of streams that have queued data and room in their own window.
+        self.ready_streams: OrderedDict[int, Http2Stream] = OrderedDict()
+        # An HPACK table size update that must precede the next header block, or b"".
         self._table_update = b""
-        self._plain_block_bytes = frames.FRAME_BYTES_DEFAULT
-        self._has_dropped_table = False
-        # The last stream that this end has begun, and the last that it has reset.
-        self.own_last = -1 if client else 0
-        self.reset_last = 0
-        # The peer takes no more streams.
+        # Header blocks up to this size take the fast path. It is 0 while a table size update is due.
+        self._fast_path_block_bytes = frames.FRAME_BYTES_DEFAULT
+        self._is_header_table_disabled = False
+        # The ID of the last stream that this side has opened. A client starts at -1, so that its first ID is
+        # 1.
+        self.last_local_stream_id = -1 if client else 0
+        # The highest ID of a stream that this side has reset.
+        self.highest_reset_id = 0
+        # Whether no new stream may be opened, because the peer has sent GOAWAY or the IDs are used up.
         self.going_away = False
 
     # The socket.
 
     def take_output(self) -> bytes:
-        """What is to be written to the socket. To be called until it returns nothing."""
-        out = self.out
+        """Returns the next bytes to write to the socket. Call it until it returns b""."""
+        out = self.output
         if not self._paused:
-            if self.turns and not out:
-                self.pump()
-            # This comes after the pump, so that the next window that opens yields output at once.
-            self._flush_left = self._limits.flush_bytes
+            if self.ready_streams and not out:
+                self.send_pending()
+            # This is reset after sending, so that the next WINDOW_UPDATE produces output at once.
+            self._flush_bytes_left = self._limits.flush_bytes
         data = b"".join(out)
         out.clear()
         if self._paused:
-            self.unread_answers += len(data)
+            self.paused_output_bytes += len(data)
         return data
 
     @property
     def has_output(self) -> bool:
-        """Whether take_output() has something."""
-        return bool(self.out)
+        """Whether frames are ready for `take_output()`."""
+        return bool(self.output)
 
     def take_events(self) -> list[Event]:
-        """What has happened since: sending makes room, and may end streams."""
+        """Returns and clears the events.
+
+        Call it after sending too, which can unblock writers or reset streams.
+        """
         events, self.events = self.events, []
         return events
 
     def pause(self) -> None:
-        """Holds data back: the socket takes none."""
+        """Holds DATA frames back, because the socket's write buffer is full."""
         self._paused = True
-        self._flush_left = 0
+        self._flush_bytes_left = 0
 
     def resume(self) -> None:
-        """The next take_output() has what was held back."""
+        """Ends a pause. The next `take_output()` returns the data that was held back."""
         self._paused = False
-        self._flush_left = self._limits.flush_bytes
-        self.unread_answers = 0
+        self._flush_bytes_left = self._limits.flush_bytes
+        self.paused_output_bytes = 0
 
     # Settings and windows.
 
     def settings_acknowledged(self) -> None:
-        """The peer knows this end's size of windows. Source: RFC 9113 §6.9.3."""
-        change = self._limits.stream_window_bytes - self._own_window
+        """Applies our initial window size, which the peer has now acknowledged. Source: RFC 9113 §6.9.3."""
+        change = self._limits.stream_window_bytes - self._initial_receive_window
         if change:
-            self._own_window += change
+            self._initial_receive_window += change
             for stream in self.streams.values():
-                stream.receive_left += change
+                stream.receive_window += change
 
     def resize_windows(self, size: int) -> None:
-        """Changes the windows of open streams too, maybe below zero. Source: RFC 9113 §6.9.2."""
+        """Applies the peer's INITIAL_WINDOW_SIZE, also to open streams, whose windows may become negative.
+
+        Source: RFC 9113 §6.9.2.
+        """
         if size > frames.WINDOW_BYTES_MAX:
             raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, f"INITIAL_WINDOW_SIZE {size}")
-        change, self._peer_window = size - self._peer_window, size
+        change, self._initial_send_window = size - self._initial_send_window, size
         if not change:
             return
-        self._work.charge(len(self.streams) // 8)
+        self._overhead.charge(len(self.streams) // 8)
         for stream in self.streams.values():
-            stream.send_left += change
-            if stream.send_left > frames.WINDOW_BYTES_MAX:
-                raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "a window too large")
-            self._take_turns(stream)
+            stream.send_window += change
+            if stream.send_window > frames.WINDOW_BYTES_MAX:
+                raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "a flow-control window is too large")
+            self._mark_ready(stream)
 
-    def widen_connection(self, more: int) -> None:
-        """The peer takes more data on all streams together. Source: RFC 9113 §6.9.1."""
-        self._send_left += more
-        if self._send_left > frames.WINDOW_BYTES_MAX:
-            raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "a window too large")
-        self.pump()
+    def widen_connection(self, increment: int) -> None:
+        """Applies a WINDOW_UPDATE for the whole connection. Source: RFC 9113 §6.9.1."""
+        self._connection_window += increment
+        if self._connection_window > frames.WINDOW_BYTES_MAX:
+            raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "a flow-control window is too large")
+        self.send_pending()
 
-    def widen_stream(self, stream: Stream, more: int) -> None:
-        """The peer takes more data on a stream."""
-        stream.send_left += more
-        if stream.send_left > frames.WINDOW_BYTES_MAX:
-            raise StreamFailure(ErrorCode.FLOW_CONTROL_ERROR, "a window too large")
-        self._take_turns(stream)
-        self.pump()
+    def widen_stream(self, stream: Http2Stream, increment: int) -> None:
+        """Applies a WINDOW_UPDATE for a stream."""
+        stream.send_window += increment
+        if stream.send_window > frames.WINDOW_BYTES_MAX:
+            raise StreamFailure(ErrorCode.FLOW_CONTROL_ERROR, "a flow-control window is too large")
+        self._mark_ready(stream)
+        self.send_pending()
 
-    def consumed(self, stream: Stream, size: int) -> None:
-        """The reader has taken these bytes: the peer may send as many again."""
-        stream.taken += size
-        if stream.taken > self._limits.stream_window_bytes >> 1 and not stream.remote_ended:
-            self.out.append(frames.window_update(stream.id, stream.taken))
-            stream.receive_left += stream.taken
-            stream.taken = 0
+    def consumed(self, stream: Http2Stream, size: int) -> None:
+        """Records that the application has read `size` bytes. Sends a WINDOW_UPDATE after half a window."""
+        stream.consumed_bytes += size
+        if stream.consumed_bytes > self._limits.stream_window_bytes >> 1 and not stream.remote_ended:
+            self.output.append(frames.window_update(stream.id, stream.consumed_bytes))
+            stream.receive_window += stream.consumed_bytes
+            stream.consumed_bytes = 0
 
-    def limit_frames(self, size: int) -> None:
-        """The peer's MAX_FRAME_SIZE."""
+    def set_peer_max_frame_size(self, size: int) -> None:
+        """Applies the peer's setting MAX_FRAME_SIZE."""
         self._peer_frame_bytes = min(size, _OWN_FRAME_BYTES_MAX)
         if not self._table_update:
-            self._plain_block_bytes = self._peer_frame_bytes
+            self._fast_path_block_bytes = self._peer_frame_bytes
 
-    def drop_table(self) -> None:
-        """The peer has lowered the size of the header table, and wants to hear that this end follows.
+    def disable_header_table(self) -> None:
+        """Reacts to a lowered HEADER_TABLE_SIZE, which the next header block has to confirm.
 
-        This end has never used the table, and says so once. Source: RFC 7541 §4.2.
+        Our encoder never uses the dynamic table, so it announces the size 0, once. Source: RFC 7541 §4.2.
         """
-        if not self._has_dropped_table:
-            self._has_dropped_table = True
+        if not self._is_header_table_disabled:
+            self._is_header_table_disabled = True
             self._table_update = _NO_TABLE
-            self._plain_block_bytes = 0
+            self._fast_path_block_bytes = 0
 
     # Streams.
 
-    def new_stream(self, id: int) -> Stream:
-        """A stream with the present windows, which is not in `streams` yet."""
-        return Stream(id, self._peer_window, self._own_window)
+    def new_stream(self, id: int) -> Http2Stream:
+        """Creates a stream with the current initial windows. The caller adds it to `streams`."""
+        return Http2Stream(id, self._initial_send_window, self._initial_receive_window)
 
-    def open(self) -> Stream:
-        """A new stream of this end, a client; send its headers at once."""
-        self.own_last += 2
-        if self.own_last >= frames.STREAM_ID_MAX:
-            # Numbers are not used twice. Source: RFC 9113 §5.1.1.
+    def open(self) -> Http2Stream:
+        """Opens a new stream, as a client. The caller must send its headers at once."""
+        self.last_local_stream_id += 2
+        if self.last_local_stream_id >= frames.STREAM_ID_MAX:
+            # Stream IDs cannot be reused. Source: RFC 9113 §5.1.1.
             self.going_away = True
-        stream = self.new_stream(self.own_last)
-        self.streams[self.own_last] = stream
+        stream = self.new_stream(self.last_local_stream_id)
+        self.streams[self.last_local_stream_id] = stream
         return stream
 
-    def send_headers(self, stream: Stream, block: bytes, *, end: bool = False) -> None:
-        """Sends an encoded block of fields: headers, or trailers with `end`, after the data that waits."""
+    def send_headers(self, stream: Http2Stream, block: bytes, *, end: bool = False) -> None:
+        """Sends an encoded header block: headers, or with `end` trailers, which follow any queued data."""
         if stream.pending is not None:
             stream.pending.append((block, None))
-            self._wait(stream, len(block))
+            self._account_pending(stream, len(block))
             return
         if stream.local_ended:
-            # The stream was reset, and whoever sends has not heard of it.
+            # The stream was reset, and the caller has not seen that event yet.
             return
-        stream.has_sent_head = True
+        stream.has_sent_headers = True
         size = len(block)
-        if size > self._plain_block_bytes:
+        if size > self._fast_path_block_bytes:
             self._send_long_block(stream.id, block, END_STREAM if end else 0)
         else:
             flags = END_HEADERS | END_STREAM if end else END_HEADERS
-            self.out.append(HEADER.pack(size << 8 | frames.HEADERS, flags, stream.id) + block)
+            self.output.append(HEADER.pack(size << 8 | frames.HEADERS, flags, stream.id) + block)
         if end:
             self._end(stream)
 
@@ -191,49 +220,50 @@ class Sender:
         Source: RFC 9113 §6.10.
         """
         block, self._table_update = self._table_update + block, b""
-        size = self._plain_block_bytes = self._peer_frame_bytes
+        size = self._fast_path_block_bytes = self._peer_frame_bytes
         if len(block) <= size:
             flags |= END_HEADERS
-        self.out.append(frames.frame(frames.HEADERS, flags, id, block[:size]))
+        self.output.append(frames.frame(frames.HEADERS, flags, id, block[:size]))
         for at in range(size, len(block), size):
             flags = END_HEADERS if at + size >= len(block) else 0
-            self.out.append(frames.frame(frames.CONTINUATION, flags, id, block[at : at + size]))
+            self.output.append(frames.frame(frames.CONTINUATION, flags, id, block[at : at + size]))
 
-    def send_data(self, stream: Stream, data: bytes, *, end: bool = False) -> bool:
-        """Sends data; False if some of it has to wait, and a ROOM or RESET event follows."""
+    def send_data(self, stream: Http2Stream, data: bytes, *, end: bool = False) -> bool:
+        """Sends data. Returns False if some of it was queued; a WRITABLE or RESET event then follows."""
         size = len(data)
         if (
-            size <= stream.send_left
-            and size <= self._send_left
+            size <= stream.send_window
+            and size <= self._connection_window
             and size <= self._peer_frame_bytes
-            and self._flush_left > 0
+            and self._flush_bytes_left > 0
             and stream.pending is None
         ):
-            stream.send_left -= size
-            self._send_left -= size
-            self._flush_left -= size
-            self.out += (HEADER.pack(size << 8, END_STREAM if end else 0, stream.id), data)
+            stream.send_window -= size
+            self._connection_window -= size
+            self._flush_bytes_left -= size
+            # The frame type DATA is 0, so the first number holds only the length.
+            self.output += (HEADER.pack(size << 8, END_STREAM if end else 0, stream.id), data)
             if end:
                 self._end(stream)
             return True
         return self._send_later(stream, data, END_STREAM if end else 0)
 
-    def respond(self, stream: Stream, head: bytes, data: bytes, trailers: bytes) -> None:
-        """Sends a whole response. It is send_headers(), send_data() and send_headers() in less time."""
+    def respond(self, stream: Http2Stream, head: bytes, data: bytes, trailers: bytes) -> None:
+        """Sends a whole response. This is a faster form of `send_headers`, `send_data` and `send_headers`."""
         size = len(data)
         id = stream.id
         pack = HEADER.pack
         if (
-            size <= stream.send_left
-            and size <= self._send_left
+            size <= stream.send_window
+            and size <= self._connection_window
             and size <= self._peer_frame_bytes
-            and self._flush_left > 0
-            and len(head) + len(trailers) <= self._plain_block_bytes
+            and self._flush_bytes_left > 0
+            and len(head) + len(trailers) <= self._fast_path_block_bytes
             and stream.pending is None
         ):
-            self._send_left -= size
-            self._flush_left -= size
-            self.out += (
+            self._connection_window -= size
+            self._flush_bytes_left -= size
+            self.output += (
                 pack(len(head) << 8 | frames.HEADERS, END_HEADERS, id),
                 head,
                 pack(size << 8, 0, id),
@@ -247,145 +277,163 @@ class Sender:
         self.send_data(stream, data)
         self.send_headers(stream, trailers, end=True)
 
-    def _send_later(self, stream: Stream, data: bytes, flags: int) -> bool:
+    def _send_later(self, stream: Http2Stream, data: bytes, flags: int) -> bool:
+        """The slow path of `send_data`: queues the data, and sends as much of it as the windows allow."""
         if stream.local_ended:
             return True
         if not data:
             if stream.pending:
+                # Put END_STREAM on the last queued frame.
                 last = stream.pending[-1][0]
                 stream.pending[-1] = (last, flags)
                 return False
-            # It needs no window. Source: RFC 9113 §6.9.1.
-            self.out.append(frames.frame(frames.DATA, flags, stream.id))
+            # An empty frame needs no window. Source: RFC 9113 §6.9.1.
+            self.output.append(frames.frame(frames.DATA, flags, stream.id))
             if flags:
                 self._end(stream)
             return True
         if stream.pending is None:
             stream.pending = deque()
         stream.pending.append((memoryview(data), flags))
-        if not self._wait(stream, len(data)):
+        if not self._account_pending(stream, len(data)):
             return False
-        self._take_turns(stream)
-        self.pump()
-        stream.wants_room = stream.pending is not None
-        return not stream.wants_room
+        self._mark_ready(stream)
+        self.send_pending()
+        stream.is_writer_waiting = stream.pending is not None
+        return not stream.is_writer_waiting
 
-    def _wait(self, stream: Stream, size: int) -> bool:
-        """Counts what waits. A peer that takes too little of its responses loses some of them."""
-        if self.hold(stream, size):
+    def _account_pending(self, stream: Http2Stream, size: int) -> bool:
+        """Counts queued bytes against the memory budget.
+
+        If that is exceeded, resets the stream and returns False.
+        """
+        if self.account_memory(stream, size):
             return True
         self.reset(stream, ErrorCode.ENHANCE_YOUR_CALM)
         self.events.append((RESET, stream, ErrorCode.ENHANCE_YOUR_CALM, True))
         return False
 
-    def _take_turns(self, stream: Stream) -> None:
-        """To be called when a stream has got data or a larger window."""
-        if stream.pending and stream.send_left > 0:
-            self.turns[stream.id] = stream
+    def _mark_ready(self, stream: Http2Stream) -> None:
+        """Adds the stream to the round-robin queue if it can send.
 
-    def pump(self) -> None:
-        """Sends what waits, a frame of each stream in turn. Its work is in proportion to what it sends."""
-        turns = self.turns
-        while turns and self._send_left > 0 and self._flush_left > 0:
-            stream = turns.popitem(last=False)[1]
+        Call it when its data or window has grown.
+        """
+        if stream.pending and stream.send_window > 0:
+            self.ready_streams[stream.id] = stream
+
+    def send_pending(self) -> None:
+        """Sends queued data round-robin, one frame per stream.
+
+        The time taken is proportional to the output.
+        """
+        ready_streams = self.ready_streams
+        while ready_streams and self._connection_window > 0 and self._flush_bytes_left > 0:
+            stream = ready_streams.popitem(last=False)[1]
             pending = stream.pending
-            if pending and stream.send_left > 0:
+            if pending and stream.send_window > 0:
                 self._send_part(stream, pending)
+                # Flags of None mark the trailers, which follow all data.
                 if pending and pending[0][1] is not None:
-                    self._take_turns(stream)
+                    self._mark_ready(stream)
                 else:
-                    self._sent_all(stream, pending)
+                    self._finish_pending(stream, pending)
 
-    def _send_part(self, stream: Stream, pending: deque[tuple[Any, int | None]]) -> None:
-        """A frame of the data that waits longest."""
+    def _send_part(self, stream: Http2Stream, pending: PendingFrames) -> None:
+        """Sends one frame of the stream's oldest queued data."""
         data, flags = pending[0]
-        size = min(len(data), stream.send_left, self._send_left, self._peer_frame_bytes)
-        stream.send_left -= size
-        self._send_left -= size
-        self._flush_left -= size
-        self.hold(stream, -size)
+        size = min(len(data), stream.send_window, self._connection_window, self._peer_frame_bytes)
+        stream.send_window -= size
+        self._connection_window -= size
+        self._flush_bytes_left -= size
+        self.account_memory(stream, -size)
         if size < len(data):
             pending[0] = (data[size:], flags)
-            self.out += (HEADER.pack(size << 8, 0, stream.id), data[:size])
-            if size < PART_BYTES_FREE:
-                self._work.level += FRAME_COST
+            self.output += (HEADER.pack(size << 8, 0, stream.id), data[:size])
+            if size < SMALL_DATA_FRAME_BYTES:
+                # `charge` could raise an error, which only the parser handles. Its next call sees this cost.
+                self._overhead.level += FRAME_COST
             return
         pending.popleft()
-        self.out += (HEADER.pack(size << 8, flags, stream.id), data)
+        self.output += (HEADER.pack(size << 8, flags, stream.id), data)
         if flags:
             self._end(stream)
 
-    def _sent_all(self, stream: Stream, pending: deque[tuple[Any, int | None]]) -> None:
-        """No data waits any more; trailers need no window."""
+    def _finish_pending(self, stream: Http2Stream, pending: PendingFrames) -> None:
+        """Finishes a stream's queue once all its data is sent: sends any trailers, which need no window."""
         stream.pending = None
         if pending:
-            block = pending.popleft()[0]
-            self.hold(stream, -len(block))
+            block = bytes(pending.popleft()[0])
+            self.account_memory(stream, -len(block))
             self.send_headers(stream, block, end=True)
         if stream.reset_after is not None:
             self.reset(stream, stream.reset_after)
-        elif stream.wants_room:
-            stream.wants_room = False
-            self.events.append((ROOM, stream, None, False))
+        elif stream.is_writer_waiting:
+            stream.is_writer_waiting = False
+            self.events.append((WRITABLE, stream, None, False))
 
-    def _end(self, stream: Stream) -> None:
-        """This end sends nothing more on the stream. Source: RFC 9113 §5.1."""
+    def _end(self, stream: Http2Stream) -> None:
+        """Records that this side has sent END_STREAM. Source: RFC 9113 §5.1."""
         stream.local_ended = True
         if stream.remote_ended:
             self.remove(stream)
 
-    def reset(self, stream: Stream, code: ErrorCode) -> None:
-        """Ends a stream in both directions."""
+    def reset(self, stream: Http2Stream, code: ErrorCode) -> None:
+        """Closes a stream in both directions with RST_STREAM, and drops its queued data."""
         if stream.id in self.streams:
             self.forget(stream)
             self.send_reset(stream.id, code)
 
     def send_reset(self, id: int, code: ErrorCode) -> None:
         """Sends RST_STREAM for a stream that is not in `streams`."""
-        self.reset_last = max(self.reset_last, id)
-        self.out.append(frames.frame(frames.RST_STREAM, 0, id, code.to_bytes(4, "big")))
+        self.highest_reset_id = max(self.highest_reset_id, id)
+        self.output.append(frames.frame(frames.RST_STREAM, 0, id, code.to_bytes(4, "big")))
 
-    def reset_when_sent(self, stream: Stream, code: ErrorCode) -> None:
-        """Ends a stream in both directions, once what waits in it has been sent."""
+    def reset_when_sent(self, stream: Http2Stream, code: ErrorCode) -> None:
+        """Resets a stream once its queued data has been sent."""
         if stream.pending is None:
             self.reset(stream, code)
         else:
             stream.reset_after = code
 
-    def forget(self, stream: Stream) -> None:
-        """The stream was reset: nothing is sent or received any more."""
+    def forget(self, stream: Http2Stream) -> None:
+        """Closes a stream that either side has reset, without sending anything."""
         stream.pending = None
         stream.local_ended = stream.remote_ended = True
-        stream.send_left = -1
-        self.turns.pop(stream.id, None)
+        # A negative window makes the fast paths of `send_data` and `respond` reject even empty data.
+        stream.send_window = -1
+        self.ready_streams.pop(stream.id, None)
         self.remove(stream)
 
-    def remove(self, stream: Stream) -> None:
-        """The stream is closed."""
+    def remove(self, stream: Http2Stream) -> None:
+        """Removes a closed stream from `streams`, and releases its part of the memory budget."""
         self.streams.pop(stream.id, None)
-        if stream.held:
-            self.hold(stream, -stream.held)
+        if stream.held_bytes:
+            self.account_memory(stream, -stream.held_bytes)
 
     # Memory.
 
-    def keep(self, stream: Stream, size: int) -> bool:
-        """Says how much of a stream's data its reader keeps; returns whether it may."""
+    def set_reader_bytes(self, stream: Http2Stream, size: int) -> bool:
+        """Records how many received bytes the stream's reader now buffers.
+
+        Returns whether the budget allows it.
+        """
         if stream.local_ended and stream.remote_ended:
             return True
-        change, stream.kept = size - stream.kept, size
-        return self.hold(stream, change)
+        change, stream.reader_bytes = size - stream.reader_bytes, size
+        return self.account_memory(stream, change)
 
-    def hold(self, stream: Stream, change: int) -> bool:
-        """Counts more or less memory for a stream; returns whether the connection may hold that much."""
-        stream.held += change
-        before = self._held
-        self._held = before + change
-        return self._memory.change(before, self._held)
+    def account_memory(self, stream: Http2Stream, change: int) -> bool:
+        """Adds `change` bytes to a stream's memory use. Returns whether the budget allows the new total."""
+        stream.held_bytes += change
+        before = self._held_bytes
+        self._held_bytes = before + change
+        return self._memory.change(before, self._held_bytes)
 
     def discard(self) -> None:
-        """The connection is gone, and holds nothing any more."""
-        self._memory.change(self._held, 0)
-        self._memory = Memory()
-        self._held = 0
+        """Closes all streams and releases their memory, because the connection is gone."""
+        self._memory.change(self._held_bytes, 0)
+        # Later accounting goes to a private budget, so that it cannot disturb the shared one.
+        self._memory = MemoryBudget()
+        self._held_bytes = 0
         for stream in tuple(self.streams.values()):
             self.forget(stream)

@@ -1,62 +1,89 @@
-"""A stream, and what can happen to it."""
+"""The state of an HTTP/2 stream, and the events that `Http2Connection` reports to the code that drives it."""
 
 from collections import deque
 from typing import Any, Final
 
 from orchestra.aio.http2.errors import ErrorCode
 
-# An event: its kind, its stream or None, a value, and whether the peer sends nothing more on the stream.
+# An event is a tuple, for speed. It holds one of the kinds below, the Http2Stream (None for an event of the
+# whole connection), a value whose type depends on the kind, and whether the peer will send nothing more on
+# the stream.
 Event = tuple[int, Any, Any, bool]
 
-# The peer's fields. Value: the Fields.
+# The peer has sent headers or trailers. The value is the HeaderBlock.
 HEADERS: Final = 1
-# The peer's data. Value: the bytes; give them back with consumed().
+# The peer has sent data. The value is the bytes. Call `Sender.consumed` after reading them, to reopen the
+# window.
 DATA: Final = 2
-# The stream has ended in both directions. Value: the ErrorCode.
+# The stream was reset. The value is the ErrorCode.
 RESET: Final = 3
-# What waited in the stream has been sent.
-ROOM: Final = 4
-# The peer has answered a ping. Value: its payload.
+# The stream's queued data has been sent, so its writer may continue.
+WRITABLE: Final = 4
+# The peer has acknowledged a ping. The value is the ping's payload.
 PONG: Final = 5
-# The peer takes no new streams. Value: the last stream that it has seen, the ErrorCode, a text.
+# The peer has sent GOAWAY. The value is a tuple: the last stream ID that it processes, the ErrorCode, and a
+# text.
 GOING_AWAY: Final = 6
-# The connection has failed and is to be closed. Value: the ConnectionFailure.
+# The connection has failed, and its socket must be closed. The value is the ConnectionFailure.
 CLOSED: Final = 7
-# The peer's first settings have arrived.
+# The peer's first SETTINGS frame has arrived.
 READY: Final = 8
-# After drain(): the peer knows that it can begin no more streams here.
+# The peer has read the GOAWAY of `ControlFrames.drain`, and will open no more streams.
 DRAINED: Final = 9
-# A ping waits for Control.answer_ping(). Value: in how many seconds that is due.
-PING_HELD: Final = 10
+# A ping's acknowledgment is delayed. The value is the seconds after which to call
+# `ControlFrames.answer_ping`.
+PING_DELAYED: Final = 10
+
+# What waits in a stream for flow control: (payload, flags) for data, and last perhaps (block, None) for
+# trailers.
+PendingFrames = deque[tuple[bytes | memoryview, int | None]]
 
 
-class Stream:
-    """One call's part of the connection. `owner` is for the use of the code that handles the events.
+class Http2Stream:
+    """One stream, which carries one request and its response.
 
-    Source: RFC 9113 §5.1. Open: neither end has ended it. Half-closed: one has. Closed: it is in no table.
+    The states of RFC 9113 §5.1 are implicit. The stream is half-closed when `local_ended` or `remote_ended`
+    is true. When both are true it is closed, and no longer in `Sender.streams`.
     """
 
     __slots__ = (
-        "body_left", "has_sent_head", "held", "id", "kept", "local_ended", "owner", "pending", "receive_left",
-        "remote_ended", "reset_after", "send_left", "taken", "wants_room",
+        "consumed_bytes",
+        "content_length_left",
+        "has_sent_headers",
+        "held_bytes",
+        "id",
+        "is_writer_waiting",
+        "local_ended",
+        "owner",
+        "pending",
+        "reader_bytes",
+        "receive_window",
+        "remote_ended",
+        "reset_after",
+        "send_window",
     )  # fmt: skip
 
-    def __init__(self, id: int, send_left: int, receive_left: int) -> None:
+    def __init__(self, id: int, send_window: int, receive_window: int) -> None:
         self.id = id
-        self.send_left = send_left
-        self.receive_left = receive_left
-        # Bytes that were consumed and not yet given back to the peer's window.
-        self.taken = 0
-        # What is left of the content-length; None without one.
-        self.body_left: int | None = None
-        # (payload, flags) of DATA, or (block, None) of trailers, that waits for room.
-        self.pending: deque[tuple[Any, int | None]] | None = None
-        # Memory: bytes of large header fields, of what is pending, and of what the reader keeps.
-        self.held = 0
-        self.kept = 0
-        self.wants_room = self.has_sent_head = False
-        # Resets the stream once nothing is pending.
+        # The stream's flow-control windows in bytes. A change of settings can make them negative.
+        self.send_window = send_window
+        self.receive_window = receive_window
+        # Bytes that the application has read, and that no WINDOW_UPDATE has returned to the peer yet.
+        self.consumed_bytes = 0
+        # How much of a request's declared content-length is still to come. None if it has declared none.
+        self.content_length_left: int | None = None
+        # Output that waits for the flow-control windows or the socket. None if there is none.
+        self.pending: PendingFrames | None = None
+        # The bytes that count against the memory budget: large header fields, `pending`, and `reader_bytes`.
+        self.held_bytes = 0
+        # The received bytes that the application still buffers.
+        self.reader_bytes = 0
+        # Whether a WRITABLE event is due once `pending` has been sent.
+        self.is_writer_waiting = False
+        self.has_sent_headers = False
+        # If set, the stream is reset with this code once `pending` has been sent.
         self.reset_after: ErrorCode | None = None
         self.local_ended = False
         self.remote_ended = False
+        # For the code that handles the events: the object, such as a call, that this stream belongs to.
         self.owner: Any = None

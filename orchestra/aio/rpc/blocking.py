@@ -1,8 +1,8 @@
-"""gRPC calls with one request on a blocking socket, without asyncio.
+"""A minimal gRPC client on a blocking socket, for calls with one request message. It does not use asyncio.
 
-Short commands such as `orchestra get` use it, since importing asyncio takes longer than the command. A call
-that fails raises `Unanswered`. The caller then repeats it on a channel of `open_channel`, which can fail
-over, retry and decode errors.
+Short commands such as `orchestra get` use it, because importing asyncio takes longer than the command itself.
+Every failure raises `BlockingCallError`. The caller then repeats the call with the asyncio client
+(`channel.open_channel`), which can fail over, retry and decode errors.
 """
 
 import socket
@@ -10,10 +10,15 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.aio.http2.connection import DATA, HEADERS, ROOM, Connection, Stream
+from orchestra.aio.http2.connection import DATA, HEADERS, WRITABLE, Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import Http2Error
-from orchestra.aio.http2.grpc.heads import ResponseHead, Trailers, request_block, request_block_rest
-from orchestra.aio.http2.grpc.inbox import Inbox
+from orchestra.aio.http2.grpc.heads import (
+    ResponseHeaders,
+    Trailers,
+    fixed_request_block,
+    per_call_request_block,
+)
+from orchestra.aio.http2.grpc.inbox import MessageBuffer
 from orchestra.aio.http2.grpc.messages import PREFIX, BadMessage
 from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code
@@ -23,17 +28,22 @@ from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, FAILOVER_KEEPALIVE, RESPO
 if TYPE_CHECKING:
     from orchestra.aio.rpc.contract import Tls
 
-# After these times the caller repeats the call on a channel, with the full deadline.
+# The timeouts for connecting, for the server's first bytes, and for the whole response. They are short,
+# because the caller then repeats the call with the asyncio client and its full deadline.
 CONNECT_SECONDS: Final = 0.25
-GREETING_SECONDS: Final = 0.5
+FIRST_BYTES_SECONDS: Final = 0.5
 ANSWER_SECONDS: Final = 2.0
 
 _READ_BYTES: Final = 1 << 18
+# The payload of keep-alive pings, which may be any 8 bytes.
 _PING: Final = b"blocking"
 
 
-class Unanswered(Exception):
-    """The call failed. Only reads may be repeated. code, metadata: the server's, if it has answered."""
+class BlockingCallError(Exception):
+    """A blocking call has failed. The server may have executed it, so only reads are safe to repeat.
+
+    If the server has answered with an error, `code` and `metadata` are its status and trailing metadata.
+    """
 
     def __init__(self, why: str, code: Code = Code.UNAVAILABLE, metadata: Metadata = ()) -> None:
         super().__init__(why)
@@ -44,7 +54,7 @@ class Unanswered(Exception):
 class BlockingChannel:
     """A connection to one server, for one call at a time.
 
-    Raises: ConnectionRefusedError when nothing listens at the address, Unanswered when it cannot be reached.
+    Raises: ConnectionRefusedError if nothing listens at the address, BlockingCallError for other failures.
     """
 
     def __init__(
@@ -55,28 +65,28 @@ class BlockingChannel:
         *,
         has_others: bool = False,
     ) -> None:
-        """Connects to HOST:PORT. `seconds` holds the time limits for connecting and for an answer.
+        """Connects to HOST:PORT. `seconds` holds the timeouts for connecting and for a response.
 
-        has_others: the caller knows other servers, so one that says nothing at all is given up sooner.
+        has_others: the caller can fail over to other servers, so a silent server is given up sooner.
         """
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
-        # The time limit until the server has sent its first bytes.
-        self._greeting_seconds = GREETING_SECONDS if has_others else self._seconds
+        # The timeout of one read. It is the shorter one only until the server has sent its first bytes.
+        self._read_timeout_seconds = FIRST_BYTES_SECONDS if has_others else self._seconds
         self._keepalive = FAILOVER_KEEPALIVE if has_others else CLIENT_KEEPALIVE
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:
-            raise Unanswered(f"{address} is not HOST:PORT")
+            raise BlockingCallError(f"{address} is not HOST:PORT")
         try:
-            # As bytes, because for a str Python imports the codec of international names.
+            # The host is passed as bytes, because for a str Python would import the slow IDNA codec.
             destination: Any = (host.strip("[]").encode("ascii"), int(port))
             self._socket = socket.create_connection(destination, connect_seconds)
         except ConnectionRefusedError:
             raise
         except (OSError, ValueError) as error:
-            raise Unanswered(f"cannot connect to {address}") from error
+            raise BlockingCallError(f"cannot connect to {address}") from error
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._authority = address
-        self._http2 = Connection(client=True)
+        self._http2 = Http2Connection(client=True)
         self._scheme = b"http" if tls is None else b"https"
         if tls is not None:
             self._start_tls(tls)
@@ -87,29 +97,28 @@ class BlockingChannel:
         from orchestra.aio.rpc.http2.certificates import cause_of, client_context
 
         with self._socket as plain:
-            plain.settimeout(self._greeting_seconds)
+            plain.settimeout(self._read_timeout_seconds)
             try:
                 name = tls.server_name.encode() if tls.server_name.isascii() else tls.server_name
                 self._socket = client_context(tls).wrap_socket(plain, server_hostname=name)
             except ssl.SSLError as error:
-                raise Unanswered(cause_of(error, server_side=False)) from error
+                raise BlockingCallError(cause_of(error, server_side=False)) from error
             except OSError as error:
-                raise Unanswered("it has ended the TLS handshake") from error
+                raise BlockingCallError("it has ended the TLS handshake") from error
 
     @property
-    def ends(self) -> tuple[Any, Any]:
-        """The socket's own address, and the server's. Raises: OSError."""
+    def socket_addresses(self) -> tuple[Any, Any]:
+        """The local and the remote address of the socket. Raises: OSError."""
         return self._socket.getsockname(), self._socket.getpeername()
 
     def close(self) -> None:
-        """Ends the connection."""
+        """Closes the connection."""
         self._socket.close()
 
     def unary(self, method: str, request: bytes, metadata: Metadata = ()) -> tuple[bytes, Metadata]:
-        """The response message of a call, and the metadata that came after it.
+        """Makes a unary call to "/package.Service/Method". Returns the response and the trailing metadata.
 
-        method: "/package.Service/Method".
-        Raises: Unanswered, also when the server answers with an error.
+        Raises: BlockingCallError, also when the server answers with an error.
         """
         deadline = time.monotonic() + self._seconds
         call = self._begin(method, request, metadata, is_unary=True)
@@ -117,18 +126,19 @@ class BlockingChannel:
             while call.trailers is None:
                 left = deadline - time.monotonic()
                 if left <= 0:
-                    raise Unanswered("the answer takes too long")
-                self._exchange(call, min(left, self._greeting_seconds))
+                    raise BlockingCallError("the answer takes too long")
+                self._exchange(call, min(left, self._read_timeout_seconds))
             trailing = call.end()
-            return call.inbox.take(), trailing
+            return call.messages.take(), trailing
         except (OSError, Http2Error, BadMessage) as error:
-            raise Unanswered("no answer that can be read") from error
+            raise BlockingCallError("no valid response arrived") from error
 
     def stream(self, method: str, request: bytes, metadata: Metadata = ()) -> Iterator[bytes]:
-        """Sends the first request of a call that streams both ways, and yields the responses.
+        """Sends the first request of a bidirectional streaming call, and yields the responses.
 
-        The call has no deadline, and pings find a server that has fallen silent. It ends with the connection.
-        Raises: Unanswered, also when the server ends the call with an error.
+        The call has no deadline, but pings detect a server that stops responding. To cancel it, close the
+        channel.
+        Raises: BlockingCallError, also when the server ends the call with an error.
         """
         call = self._begin(method, request, metadata, is_unary=False)
         try:
@@ -138,68 +148,76 @@ class BlockingChannel:
                 except TimeoutError:
                     self._http2.control.ping(_PING)
                     self._exchange(call, self._keepalive.timeout_ms / 1000)
-                while call.inbox:
-                    yield call.inbox.take()
+                while call.messages:
+                    yield call.messages.take()
             call.end()
         except TimeoutError as error:
-            raise Unanswered(causes.FELL_SILENT) from error
+            raise BlockingCallError(causes.STOPPED_RESPONDING) from error
         except (OSError, Http2Error, BadMessage) as error:
-            raise Unanswered(causes.CLOSED) from error
+            raise BlockingCallError(causes.CLOSED) from error
 
     def _begin(self, method: str, request: bytes, metadata: Metadata, *, is_unary: bool) -> "_Response":
         sender = self._http2.sender
         stream = sender.open()
-        block = request_block(method, self._authority, self._scheme, "orchestra")
-        sender.send_headers(stream, block + request_block_rest(self._seconds if is_unary else None, metadata))
+        block = fixed_request_block(method, self._authority, self._scheme, "orchestra")
+        sender.send_headers(
+            stream, block + per_call_request_block(self._seconds if is_unary else None, metadata)
+        )
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
         return _Response(
-            stream, Inbox(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
+            stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
 
     def _exchange(self, call: "_Response", seconds: float) -> None:
-        """Sends what is due, and reads once. Raises: Unanswered, OSError, Http2Error, BadMessage."""
+        """Writes all pending output, reads from the socket once, and passes the resulting events to `call`.
+
+        Raises: BlockingCallError, OSError, Http2Error, BadMessage.
+        """
         http2 = self._http2
         self._socket.settimeout(seconds)
         while output := http2.sender.take_output():
             self._socket.sendall(output)
         data = self._socket.recv(_READ_BYTES)
-        self._greeting_seconds = self._seconds
+        self._read_timeout_seconds = self._seconds
         if not data:
-            raise Unanswered(causes.CLOSED)
-        for kind, of, value, ended in http2.receive(data, time.monotonic()):
-            if of is call.stream and call.trailers is None:
-                call.take(kind, value, ended)
+            raise BlockingCallError(causes.CLOSED)
+        for kind, stream, value, ended in http2.receive(data, time.monotonic()):
+            if stream is call.stream and call.trailers is None:
+                call.handle_event(kind, value, ended)
         if http2.failure is not None:
             raise http2.failure
 
 
 class _Response:
-    """What has arrived of a response."""
+    """The parts of a response that have arrived so far. It is complete once `trailers` is set."""
 
-    def __init__(self, stream: Stream, inbox: Inbox) -> None:
+    def __init__(self, stream: Http2Stream, messages: MessageBuffer) -> None:
         self.stream = stream
-        self.inbox = inbox
+        self.messages = messages
         self.trailers: Trailers | None = None
-        self._begun = False
+        self._has_headers = False
 
-    def take(self, kind: int, value: Any, ended: bool) -> None:
-        """One event of the stream. Raises: Unanswered, BadMessage, StreamFailure."""
-        if kind == DATA and self._begun and not ended:
-            self.inbox.receive(value)
+    def handle_event(self, kind: int, value: Any, ended: bool) -> None:
+        """Handles one HTTP/2 event of the stream. Raises: BlockingCallError, BadMessage, StreamFailure."""
+        if kind == DATA and self._has_headers and not ended:
+            self.messages.receive(value)
         elif kind == HEADERS and ended:
-            self.trailers = Trailers(value.fields, first=not self._begun)
-        elif kind == HEADERS and not self._begun:
-            if ResponseHead(value.fields).code is not None:
-                raise Unanswered("the server does not answer with gRPC")
-            self._begun = True
-        elif kind != ROOM:
-            raise Unanswered("the server ends the call")
+            self.trailers = Trailers(value.fields, first=not self._has_headers)
+        elif kind == HEADERS and not self._has_headers:
+            if ResponseHeaders(value.fields).code is not None:
+                raise BlockingCallError("the server does not answer with gRPC")
+            self._has_headers = True
+        elif kind != WRITABLE:
+            raise BlockingCallError("the server ends the call")
 
     def end(self) -> Metadata:
-        """Returns the metadata of a call that has ended well. Raises: Unanswered, BadMessage."""
+        """Checks that the call has succeeded, and returns its trailing metadata.
+
+        Raises: BlockingCallError, BadMessage.
+        """
         assert self.trailers is not None
         if self.trailers.code is not Code.OK:
             why = self.trailers.details or "the server answers with an error"
-            raise Unanswered(why, self.trailers.code, self.trailers.metadata)
-        self.inbox.end()
+            raise BlockingCallError(why, self.trailers.code, self.trailers.metadata)
+        self.messages.end()
         return self.trailers.metadata

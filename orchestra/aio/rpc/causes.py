@@ -1,4 +1,9 @@
-"""Why a server cannot be reached, or was lost: a CallError's details, in the same words with each engine."""
+"""The messages that explain why a gRPC connection could not be made, or was lost.
+
+Both gRPC engines, our own and grpcio, put them into `CallError.details`, so callers can compare against these
+constants. Users see them after an address, as in "cannot connect to HOST: it does not answer". So "it" always
+means the peer.
+"""
 
 from typing import Final
 
@@ -6,31 +11,34 @@ REFUSED: Final = "connection refused"
 NO_ROUTE: Final = "no route to host"
 NO_NETWORK: Final = "network is unreachable"
 UNKNOWN_HOST: Final = "unknown host name"
-SILENT: Final = "it does not answer"
-FELL_SILENT: Final = "it does not answer any more"
+TIMED_OUT: Final = "it does not answer"
+STOPPED_RESPONDING: Final = "it does not answer any more"
 CLOSED: Final = "connection closed"
-# It accepts connections, and closes them at the first bytes.
-HUNG_UP: Final = "it closes connections at once"
+# The server accepts connections, but closes them when it receives the first bytes.
+CLOSED_IMMEDIATELY: Final = "it closes connections at once"
 UNREACHABLE: Final = "cannot connect"
 
-# Of TLS. The first one is followed by the reason, in brackets.
+# TLS failures. UNTRUSTED is followed by the reason, in parentheses.
 UNTRUSTED: Final = "its certificate is not trusted"
-ANOTHER_ADDRESS: Final = "its certificate is for another address"
+WRONG_HOSTNAME: Final = "its certificate is for another address"
 NO_CERTIFICATE: Final = "it requires a client certificate that it trusts"
 NO_TLS: Final = "it does not speak TLS"
-# Why a server refuses a connection.
-NOT_TRUSTING: Final = "it does not trust this server"
+# Logged by a server whose client has rejected the server's certificate.
+SERVER_NOT_TRUSTED: Final = "it does not trust this server"
 
-_ANOTHER_CLUSTER: Final = (
+# A join string is the token with which a node joins. It includes a hash of the cluster's certificate
+# authority.
+_WRONG_CLUSTER_ADVICE: Final = (
     "the pin of the join string, or the credentials, are another cluster's: check the address, or get new "
     "ones on a master with `orchestra token create` or `orchestra user create NAME`"
 )
 
 
 def advice(cause: str) -> str:
-    """A cause of TLS within a cluster, with what helps; "" for other causes."""
-    if cause.startswith((UNTRUSTED, NO_CERTIFICATE, NOT_TRUSTING)):
-        return f"{cause}; {_ANOTHER_CLUSTER}"
+    """Returns a TLS failure's message, followed by advice on how to fix it. Returns "" for other causes."""
+    if cause.startswith((UNTRUSTED, NO_CERTIFICATE, SERVER_NOT_TRUSTED)):
+        return f"{cause}; {_WRONG_CLUSTER_ADVICE}"
     if cause.startswith(NO_TLS):
+        # An "open" cluster is one that runs without TLS and authentication.
         return f"{cause}; an open cluster takes no credentials until `orchestra cluster secure` closes it"
     return ""

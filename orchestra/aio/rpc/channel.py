@@ -1,4 +1,4 @@
-"""Opens gRPC channels: all channels are made by open_channel."""
+"""Opens gRPC channels. All of Orchestra's asyncio clients get their channels from `open_channel`."""
 
 from collections.abc import Callable
 
@@ -7,12 +7,12 @@ from orchestra.aio.rpc.engine import new_channel
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, SESSION_KEEPALIVE, Keepalive
 from orchestra.base.errors import UsageError
 
-# The current settings for calls to an address; None for plain text.
+# Returns the current TLS settings for calls to an address, or None for plain text.
 TlsFor = Callable[[str], Tls | None]
 
 
 def no_tls(address: str) -> Tls | None:
-    """The TlsFor of an open cluster."""
+    """The `TlsFor` of a cluster that runs without TLS."""
     return None
 
 
@@ -24,10 +24,13 @@ def open_channel(
     request_bytes_max: int = REQUEST_BYTES_MAX,
     tls: Tls | None = None,
 ) -> Channel:
-    """A channel to one server. It connects at the first call, and reconnects with back-off.
+    """Returns a channel to one server. It connects at the first call, and reconnects with back-off.
 
-    session: with an agent session's keep-alive, which finds a dead peer within 3 s, also between calls.
-    keepalive: overrides `session`. tls: None for a connection without.
+    session: use the keep-alive of a node agent's stream to its master. It detects a dead peer within 3 s,
+    also
+        between calls.
+    keepalive: other keep-alive settings, which override `session`.
+    tls: None for plain text.
     Raises: UsageError for an invalid address.
     """
     chosen = keepalive or (SESSION_KEEPALIVE if session else CLIENT_KEEPALIVE)

@@ -1,6 +1,8 @@
-"""A gRPC call as its handler and its caller see it, whichever engine carries it.
+"""The interfaces of gRPC servers, channels and calls, as handlers and callers use them.
 
-The names and rules are those of grpc.aio, except that every failure of a call is a CallError.
+Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and the library grpcio in
+`rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
+Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -28,15 +30,15 @@ class _Eof:
         return False
 
 
-# read() returns it when the other end will send no more messages.
+# What `read()` returns when the peer will send no more messages.
 EOF: Final = _Eof()
 
 
 class CallError(OrchestraError):
-    """A call that ended with another status than OK.
+    """A call has ended with a status other than OK.
 
-    details: the server's message, or one of `causes` if there was no answer. sent: False if the request
-    certainly never left this process.
+    details: the server's message, or a constant of the module `causes` if the server did not answer.
+    sent: False if the server has certainly not processed the request, so that a retry is safe.
     """
 
     def __init__(
@@ -57,31 +59,31 @@ class CallError(OrchestraError):
 
     @property
     def cause(self) -> str:
-        """Why the call failed, in words."""
+        """A short text for users that explains why the call failed."""
         if self.code is Code.DEADLINE_EXCEEDED:
-            return causes.SILENT
+            return causes.TIMED_OUT
         return self.details or self.code.name.lower().replace("_", " ")
 
 
 class Aborted(Exception):
-    """Raised by Context.abort(), to end the handler. Handlers let it pass. Its argument is the Code."""
+    """Raised by `Context.abort()` to end the handler, which must not catch it. Its argument is the Code."""
 
 
-class Origin:
-    """The connection on which calls arrive.
-
-    socket: None if the engine does not show it. authority: as DER, the trusted certificate that the caller's
-    leads to. state: for the server's Guard, to remember the caller by. keepalive: a handler may set it, to
-    replace the server's own for this connection. The engine grpcio ignores that.
-    """
+class RequestOrigin:
+    """The connection on which a server receives calls or HTTP requests. All of them share this object."""
 
     __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "socket", "state")
 
     def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
+        # The socket, or None with the grpcio engine, which does not expose it.
         self.socket = socket
         self.has_tls = has_tls
+        # The trusted CA certificate, as DER, at the end of the client certificate's chain. None without one.
         self.authority = authority
+        # The server's AccessGuard caches the authenticated caller here. It is None until a caller is
+        # identified.
         self.state: Any = None
+        # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
         self.keepalive: Keepalive | None = None
 
 
@@ -92,39 +94,39 @@ class Context(Protocol):
     """
 
     def invocation_metadata(self) -> Metadata:
-        """What the caller sent with the call."""
+        """Returns the metadata that the caller sent with the call."""
         ...
 
     def time_remaining(self) -> float | None:
-        """Seconds until the caller's deadline; None without one."""
+        """Returns the seconds until the caller's deadline, or None if there is no deadline."""
         ...
 
     def peer(self) -> str:
-        """The caller's address, HOST:PORT or unix:PATH."""
+        """Returns the caller's address, HOST:PORT or unix:PATH."""
         ...
 
     def peer_certificate(self) -> bytes | None:
-        """The caller's certificate as DER, signed by one of the server's authorities; None without one."""
+        """Returns the caller's verified client certificate as DER, or None if it has presented none."""
         ...
 
-    def origin(self) -> Origin:
-        """The call's connection."""
+    def origin(self) -> RequestOrigin:
+        """Returns the connection on which the call arrived."""
         ...
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
-        """Sends the response's headers. Without it they go with the first message."""
+        """Sends the response headers now. Otherwise they are sent with the first message."""
         ...
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
-        """Sent with the status."""
+        """Sets the metadata that is sent with the status."""
         ...
 
     def trailing_metadata(self) -> Metadata:
-        """What is to be sent with the status so far."""
+        """Returns the trailing metadata that has been set so far."""
         ...
 
     async def read(self) -> Any:
-        """The next request message, or EOF. Raises: CallError when the call is broken."""
+        """Returns the next request message, or EOF. Raises: CallError if the call has failed."""
         ...
 
     async def write(self, message: Any) -> None:
@@ -138,29 +140,29 @@ class Context(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A method that a server offers.
+    """A gRPC method that a server offers."""
 
-    behave: gets the request, or an async iterator of them if `streams_requests`. It returns the response; if
-    `streams_responses` it writes them to the context instead. decode, encode: None for methods that take or
-    return encoded messages; an encoded response is sent as it is in any case.
-    keepalive: replaces the server's keep-alive for each connection that calls this method.
-    """
-
+    # "/package.Service/Method".
     path: str
-    behave: Callable[[Any, Context], Awaitable[Any]]
+    # Receives the request, or an async iterator of requests if `streams_requests`. It returns the response,
+    # or writes the responses to the context if `streams_responses`.
+    handler: Callable[[Any, Context], Awaitable[Any]]
+    # Parses a request. None if the handler takes the encoded bytes.
     decode: Callable[[bytes], Any] | None
+    # Serializes a response. A response that already is `bytes` is sent unchanged. None if all responses are.
     encode: Callable[[Any], bytes] | None
     streams_requests: bool = False
     streams_responses: bool = False
+    # If set, it replaces the server's keep-alive on each connection that calls this method.
     keepalive: Keepalive | None = None
 
 
 class Call(Protocol):
     """A caller's view of a call.
 
-    Every failure is a CallError, also of a call that cancel() or Channel.close() has ended: CANCELLED. A task
-    that is cancelled while it waits for a call cancels the call.
-    Unary responses are awaited: `await call`. Streams are read with read() or `async for`.
+    Get a unary response with `await call`, and streamed responses with `read()` or `async for`. Every failure
+    raises CallError. A call that was ended by `cancel()` or `Channel.close()` fails with the code CANCELLED.
+    Cancelling a task that waits for a response also cancels the call.
     """
 
     def __await__(self) -> Any: ...
@@ -168,28 +170,30 @@ class Call(Protocol):
     def __aiter__(self) -> AsyncIterator[Any]: ...
 
     async def read(self) -> Any:
-        """The next response message, or EOF after the last one of a call that ended with OK."""
+        """Returns the next response message, or EOF after the last message of a successful call."""
         ...
 
     async def write(self, message: Any) -> None:
-        """Sends a request message; waits while the server reads slowly. Raises: CallError, also if the call
-        has ended with OK."""
+        """Sends a request message, and waits while the server reads slowly.
+
+        Raises: CallError once the call has ended, even with the status OK.
+        """
         ...
 
     async def done_writing(self) -> None:
-        """Says that no more requests follow."""
+        """Signals to the server that no more requests follow."""
         ...
 
     async def initial_metadata(self) -> Metadata:
-        """The response's headers, once they are there. Raises: CallError."""
+        """Waits for the response headers, and returns their metadata. Raises: CallError."""
         ...
 
     async def trailing_metadata(self) -> Metadata:
-        """What came with the status, once the call has ended."""
+        """Waits for the end of the call, and returns the metadata that came with the status."""
         ...
 
     async def code(self) -> Code:
-        """The status, once the call has ended."""
+        """Waits for the end of the call, and returns its status code."""
         ...
 
     def done(self) -> bool:
@@ -197,19 +201,20 @@ class Call(Protocol):
         ...
 
     def cancel(self) -> bool:
-        """Ends the call; False if it had ended."""
+        """Cancels the call. Returns False if it had already ended."""
         ...
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
-        """Calls back when the call has ended, at once if it has."""
+        """Calls `callback` when the call ends, or at once if it has already ended."""
         ...
 
 
 class Channel(Protocol):
     """A connection to one server, opened by the first call and opened again after it is lost.
 
-    Generated stubs take it. Each method returns a callable: `call(request, timeout=None, metadata=())`; for
-    streams of requests, `request` is an iterator, async or not, or left out for a caller that uses write().
+    Stubs are built on it. Each of the first four methods returns a callable that starts a call:
+    `call(request, timeout=None, metadata=())`. If the method streams its requests, `request` is a synchronous
+    or asynchronous iterator, or is omitted by a caller that uses `write()`.
     """
 
     def unary_unary(self, path: str, request_serializer: Any = None, response_deserializer: Any = None, _registered_method: bool = False) -> Callable[..., Call]: ...  # fmt: skip  # noqa: E501
@@ -224,15 +229,16 @@ class Channel(Protocol):
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
         ...
 
-    async def doubted(self) -> None:
-        """Pings the server, and returns once it is silent for `Keepalive.doubt_ms`; at once if it still is.
+    async def wait_until_unresponsive(self) -> None:
+        """Keeps pinging the server, and returns once it has not responded for `Keepalive.probe_timeout_ms`.
 
-        The connection stays open. With an engine that cannot ping, it never returns.
+        It returns at once if the server is still unresponsive from before. The connection stays open. With
+        the grpcio engine, which cannot ping on demand, it never returns.
         """
         ...
 
-    def keep_alive(self, keepalive: Keepalive) -> None:
-        """Changes the keep-alive, also that of an open connection. An engine that cannot do so ignores it."""
+    def set_keepalive(self, keepalive: Keepalive) -> None:
+        """Changes the keep-alive, also for an open connection. The grpcio engine ignores this."""
         ...
 
     @property
@@ -241,7 +247,7 @@ class Channel(Protocol):
         ...
 
     async def close(self) -> None:
-        """Ends all calls and the connection."""
+        """Cancels all calls, and closes the connection."""
         ...
 
     async def __aenter__(self) -> Self: ...
@@ -251,41 +257,44 @@ class Channel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How one end of a connection proves its identity, and which peers it trusts. All bytes are PEM."""
+    """The TLS settings of a client or a server: its own identity, and the peers it trusts.
 
-    # The authorities that sign the other end's certificate. If there are none, a client trusts the machine's
-    # authorities, and a server asks for no certificate.
+    All bytes are PEM.
+    """
+
+    # The CA certificates that sign the peer's certificate. If there are none, a client trusts the machine's
+    # CAs, and a server asks for no client certificate.
     authorities: bytes = b""
-    # This end's own certificate and key. A server needs them.
+    # This side's own certificate and key. They are required for a server.
     certificate: bytes = b""
     key: bytes = field(default=b"", repr=False)
-    # Whether the server refuses clients without a certificate. Otherwise it only asks for one.
+    # Whether the server refuses clients without a certificate. Otherwise a client certificate is optional.
     requires_client: bool = True
-    # Whether the server also takes connections without TLS, on the same port.
+    # Whether the server also accepts connections without TLS, on the same port.
     allows_plain_text: bool = False
-    # The name that the server's certificate has to be for, or "" for the dialled host. Clusters set it on
-    # both ends, and then speak only TLS 1.3, except on a port that also serves HTTP/1.1.
+    # The name that the server's certificate must be valid for, or "" for the host that is dialed. Within a
+    # cluster both sides set it, and then use only TLS 1.3, except on a port that also serves HTTP/1.1.
     server_name: str = ""
-    # Is called with the server's certificate and the authority that it leads to, as DER. It returns a reason
-    # to hang up, or "".
+    # A client's additional check. It receives the server's certificate and the CA certificate at the end of
+    # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.
     check: Callable[[bytes, bytes], str] | None = None
 
 
-class Guard(Protocol):
-    """Decides who may call a server."""
+class AccessGuard(Protocol):
+    """Authenticates and authorizes the callers of a server, and supplies the server's TLS settings."""
 
     @property
     def tls(self) -> Tls | None:
-        """The server's current settings; None for plain text only."""
+        """The server's current TLS settings, or None if it serves only plain text."""
         ...
 
     @property
     def is_open(self) -> bool:
-        """Whether it lets everybody in, so that it needs no Origin."""
+        """Whether it admits every caller without authentication, and so does not need a RequestOrigin."""
         ...
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
-        """Calls back whenever `tls` changes."""
+        """Registers a callback that is called whenever `tls` changes."""
         ...
 
     def protect(self, method: Method) -> Method:
@@ -293,12 +302,12 @@ class Guard(Protocol):
         ...
 
 
-class Server(Protocol):
-    """An engine's server."""
+class EngineServer(Protocol):
+    """The part of a server that an engine implements. `RpcServer` wraps it."""
 
     @property
     def accepted(self) -> int:
-        """The number of connections that it has accepted; 0 with an engine that does not tell."""
+        """The number of connections that the server has accepted. Always 0 with the grpcio engine."""
         ...
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
@@ -309,9 +318,9 @@ class Server(Protocol):
         ...
 
     def renew_tls(self, tls: Tls) -> None:
-        """Takes other settings for new connections; open ones go on. Raises: UsageError."""
+        """Changes the TLS settings for new connections. Open connections continue. Raises: UsageError."""
         ...
 
     async def stop(self, grace_seconds: float) -> None:
-        """Refuses new calls; ends those that still run after the grace, with UNAVAILABLE."""
+        """Refuses new calls, and ends the calls that still run after `grace_seconds` with UNAVAILABLE."""
         ...

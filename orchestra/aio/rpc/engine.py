@@ -1,16 +1,19 @@
-"""Chooses the engine that carries gRPC calls: Orchestra's own HTTP/2 engine, or grpcio."""
+"""Chooses the "engine" that carries gRPC calls: Orchestra's own HTTP/2 implementation, or the library grpcio.
+
+`open_channel` and `RpcServer` call it. Each engine is imported only when it is used, to keep start-up fast.
+"""
 
 import os
 from collections.abc import Mapping
 from typing import Final
 
-from orchestra.aio.rpc.contract import Channel, Method, Server, Tls
+from orchestra.aio.rpc.contract import Channel, EngineServer, Method, Tls
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.aio.rpc.web import Web
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.errors import UsageError
 
 # The environment variable with the engine's name.
-ENGINE: Final = "ORCHESTRA_RPC_ENGINE"
+ENGINE_VARIABLE: Final = "ORCHESTRA_RPC_ENGINE"
 GRPCIO: Final = "grpcio"
 HTTP2: Final = "http2"
 
@@ -18,8 +21,8 @@ HTTP2: Final = "http2"
 def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
-    """A channel of the chosen engine. tls: None for a connection without. Raises: UsageError."""
-    # A cluster's TLS needs checks that grpcio does not offer.
+    """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
+    # TLS within a cluster, which sets `server_name`, needs certificate checks that grpcio does not offer.
     if _uses_http2() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -38,11 +41,15 @@ def new_server(
     response_bytes_max: int,
     tls: Tls | None = None,
     needs_origin: bool = False,
-    web: Web | None = None,
-) -> Server:
-    """A server of the chosen engine. methods: by path. response_bytes_max: -1 for no limit.
+    web: HttpHandler | None = None,
+) -> EngineServer:
+    """Returns a server of the configured engine.
 
-    needs_origin: takes Orchestra's own engine, the only one that shows a call's connection.
+    methods: the gRPC methods, by path.
+    response_bytes_max: -1 means no limit.
+    needs_origin: the server authenticates callers by their connection. That forces Orchestra's own engine,
+        because grpcio does not expose connections.
+    web: the handler for HTTP requests that are not gRPC calls.
     Raises: UsageError.
     """
     if _uses_http2() or needs_origin:
@@ -59,13 +66,14 @@ def new_server(
             web=web,
         )
     if tls is not None:
-        raise UsageError(f"only the engine {HTTP2} serves TLS: unset {ENGINE}")
+        raise UsageError(f"only the engine {HTTP2} serves TLS: unset {ENGINE_VARIABLE}")
     from orchestra.aio.rpc.grpcio.server import GrpcioServer
     from orchestra.base.log import get_logger
 
     if web is not None:
         get_logger("rpc").warning(
-            f"this master has no REST API and no image registry with the engine {GRPCIO}: unset {ENGINE}"
+            f"this master has no REST API and no image registry with the engine {GRPCIO}: "
+            f"unset {ENGINE_VARIABLE}"
         )
 
     return GrpcioServer(
@@ -78,7 +86,7 @@ def new_server(
 
 
 def _uses_http2() -> bool:
-    name = os.environ.get(ENGINE) or HTTP2
+    name = os.environ.get(ENGINE_VARIABLE) or HTTP2
     if name not in (GRPCIO, HTTP2):
-        raise UsageError(f'{ENGINE} is "{name}": it can be {GRPCIO} or {HTTP2}')
+        raise UsageError(f'{ENGINE_VARIABLE} is "{name}": it can be {GRPCIO} or {HTTP2}')
     return name == HTTP2

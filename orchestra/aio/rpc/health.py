@@ -1,4 +1,4 @@
-"""gRPC's health service: every service of a running server is healthy.
+"""gRPC's standard health service, which `RpcServer` adds to every server. It reports all services as serving.
 
 Source: https://github.com/grpc/grpc/blob/master/doc/health-checking.md
 """
@@ -12,7 +12,7 @@ from grpc_health.v1 import health_pb2
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import NotFound
 
-# Any, because the types that type checkers know lack List.
+# Typed as Any, because the library's type stubs lack the messages of the method List.
 pb: Any = health_pb2
 SERVICE: Final[Any] = pb.DESCRIPTOR.services_by_name["Health"]
 _SERVING: Final = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVING)
@@ -36,5 +36,5 @@ class HealthService:
 
     async def Watch(self, request: Any, context: Context) -> AsyncGenerator[Any, None]:
         yield _SERVING if request.service in self._names else _UNKNOWN
-        # It changes only when the server stops, which ends the stream.
+        # The status changes only when the server stops, and that ends this stream. So wait forever.
         await asyncio.Event().wait()

@@ -1,21 +1,27 @@
-"""Message size limits, deadlines and keep-alive."""
+"""The message size limits, deadlines and keep-alive settings of all gRPC servers and channels.
+
+A "master" is a control-plane server, and an "agent" is the daemon on each node. An agent's "session" is its
+long-lived gRPC stream to the leading master, which another master may relay.
+"""
 
 from typing import Final, NamedTuple
 
-# A request. A stored object may have 1.5 MiB; a batch of statuses or a large apply needs more.
+# The largest request. A stored object may have 1.5 MiB, but a batch of statuses or a large apply needs more.
 REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
-# A response: a page of a list, a batch of a watch. Pages end well below it.
+# The largest response, such as a page of a list or a batch of watch events. Pages are cut well below it.
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 # The largest response that gRPC libraries accept by default.
-STOCK_RESPONSE_BYTES_MAX: Final = 4 * 1024 * 1024
-# A message between masters. A log entry is at most as large as a request; large ones are sent alone.
+GRPC_DEFAULT_RESPONSE_BYTES_MAX: Final = 4 * 1024 * 1024
+# The largest message between masters. A Raft log entry is at most as large as a request, and a large entry is
+# sent in a message of its own.
 PEER_BYTES_MAX: Final = 16 * 1024 * 1024
-# Trailing metadata: a status with all field violations. gRPC's default of 8 KiB has room for about thirty.
+# The most metadata of a call. A status lists all field violations in its trailing metadata, and gRPC's
+# default of 8 KiB has room for only about thirty.
 METADATA_BYTES_MAX: Final = 256 * 1024
 # Concurrent streams on one connection, and calls on all connections of a server.
 STREAMS_PER_CONNECTION_MAX: Final = 4096
 CALLS_MAX: Final = 16_384
-# Connections of a server. A node has one, and another one while its agent is away.
+# The connections of a server. Each node needs one, and a second one while its agent is down.
 CONNECTIONS_MAX: Final = 16_384
 
 # The client's default deadline of a unary call.
@@ -23,63 +29,72 @@ UNARY_SECONDS_DEFAULT: Final = 10.0
 # The server's limit for a unary call, whatever deadline the caller has set.
 UNARY_SECONDS_MAX: Final = 60.0
 
-RECONNECT_MS_MIN: Final = 100  # gRPC's own lower bound; it adds the jitter
+# The back-off between attempts to connect. The minimum is the lowest that grpcio accepts. Engines add jitter.
+RECONNECT_MS_MIN: Final = 100
 RECONNECT_MS_MAX: Final = 1000
+# The default timeout of one attempt to connect.
 CONNECT_MS_MAX: Final = 3000
-# How long a server waits for a new connection's handshake, and how many such connections it has at a time.
+# How long a server waits for a new connection's handshake, and how many handshakes may be unfinished at once.
 HANDSHAKE_MS_MAX: Final = 10_000
 HANDSHAKES_MAX: Final = 1024
-# Between two DNS look-ups of one name.
+# The shortest time between two DNS look-ups of the same name.
 DNS_RESOLUTION_MS_MIN: Final = 1000
 
 
 class Keepalive(NamedTuple):
-    """HTTP/2 keep-alive: a ping after `interval_ms` of silence; the connection is closed if no answer comes
-    within `timeout_ms`.
+    """The settings of HTTP/2 keep-alive pings, which detect a dead peer."""
 
-    without_calls: also ping while no call is open. connect_ms: how long a client waits for a new connection.
-    allows_pauses: a peer that does not answer stays connected while its machine acknowledges TCP segments.
-    """
-
+    # A ping is sent after this long without any data from the peer.
     interval_ms: int
+    # The connection is closed if the peer does not respond to the ping within this time.
     timeout_ms: int
+    # Whether to ping also while no call is open.
     without_calls: bool
+    # How long a client waits for a new connection.
     connect_ms: int = CONNECT_MS_MAX
+    # Whether a peer that does not answer pings stays connected as long as its kernel acknowledges TCP
+    # segments.
     allows_pauses: bool = False
 
     @property
-    def sign_ms(self) -> int:
-        """How often an agent that knows several masters asks for a sign of life."""
+    def probe_interval_ms(self) -> int:
+        """How often an agent that knows several masters pings its current master, to decide on a failover."""
         return self.interval_ms * 9 // 10
 
     @property
-    def doubt_ms(self) -> int:
-        """How long it waits for the sign before it looks for another way.
+    def probe_timeout_ms(self) -> int:
+        """How long that agent waits for a response before it tries to connect through another master.
 
-        So it can be back over that way before the keep-alive has ended its session.
+        It is shorter than `timeout_ms`, so that the agent can reconnect before the keep-alive ends its
+        session.
         """
         return max(self.timeout_ms - 1200, self.timeout_ms * 2 // 5)
 
 
-# Agent sessions, on both ends: finds a machine that has died or was cut off within 3 s.
+# For both sides of a session. It detects within 3 s a machine that has died or was cut off.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# An agent's end. It sets a shorter time for connecting itself, by the size of its cluster.
+# For the agent's side. The agent applies a shorter connect timeout of its own, which depends on the cluster's
+# size.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
-# The sessions of the largest clusters, and the connections on which masters relay them: within 10 s.
-PATIENT_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
+# For sessions in the largest clusters, and for the connections that relay sessions. It detects a loss within
+# 10 s.
+LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # Between masters. Raft's own timeouts decide what a silent peer means.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# Other clients: pings only while a call (a watch, a log) is open. The timeout is long, because with one
-# master there is no other to fail over to, and a busy machine may answer late.
+# For users' clients. They ping only while a call, such as a watch or a log stream, is open. The timeout is
+# long, because a single master leaves nothing to fail over to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
-# A server's end of a connection of plain HTTP/2. Such clients hold no session, and curl answers late.
+# For the server's side of an HTTP/2 connection that is not gRPC. No session depends on it, and curl answers
+# late.
 WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_pauses=True)
-# A server's end of a user's gRPC connection. The program may be busy or stopped for any time, and its network
-# may be away for 20 s. A machine that has died is found within 40 s.
+# For the server's side of a user's gRPC connection. The client program may be busy or suspended for any time,
+# and its network may be down for 20 s. A machine that has died is detected within 40 s.
 USER_KEEPALIVE: Final = Keepalive(5000, 35_000, without_calls=True, allows_pauses=True)
-# Other clients with several masters: a call must have time left to be repeated at another one.
+# For users' clients that know several masters. A call must have enough time left for a retry at another
+# master.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
 
-# A client with a certificate of the cluster offers this protocol beside h2, and no server chooses it. A
-# master of several processes sees it in the TLS hello, and gives the connection to its control plane.
+# An ALPN protocol name that no server selects. A client with a certificate of the cluster offers it in
+# addition to h2. A master that runs as several processes finds it in the TLS ClientHello, and passes the
+# connection directly to the process that runs the controllers and the sessions.
 MACHINE_PROTOCOL: Final = "orchestra-machine"

@@ -1,41 +1,47 @@
-"""Metadata keys of calls between agents, masters and clients."""
+"""The keys of the gRPC metadata in calls between clients, masters (control-plane servers) and node agents.
+
+`Session` is an agent's long-lived stream to the leading master. Another master, a follower, may relay it.
+"""
 
 import time
 from collections.abc import Iterable
 from typing import Final
 
-# Sent with an agent's Session call: the address of the master that the agent has just lost.
+# In a `Session` call: the address of the master to which the agent has just lost its connection.
 LOST_MASTER: Final = "orchestra-lost"
-# Sent with an agent's Session call: if that master still leads, the agent wants its session relayed to it.
+# In a `Session` call: if the lost master is still the leader, the agent wants the call to be relayed to it.
 WANTS_RELAY: Final = "orchestra-wants-relay"
-# Sent with an agent's Session call in a large cluster: a master that follows is to hold the connection and
-# relay the session. That master sends it on to the leader.
-HELD: Final = "orchestra-held"
-# Sent with a call by a client that knows other masters: one that cannot serve it now says so at once.
-HAS_OTHERS: Final = ("orchestra-has-others", "true")
-# Sent with a call that a master forwards to the leader: the forwarding master. It is not forwarded again.
+# In a `Session` call in a large cluster: asks a follower to keep the agent's connection and relay the call,
+# which spares the leader a connection. The follower passes this key on to the leader.
+RELAY_VIA_FOLLOWER: Final = "orchestra-held"
+# A whole entry, sent by a client that knows other masters. A master that cannot serve the call now then fails
+# it at once, instead of waiting.
+HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
+# In a call that a master forwards to the leader: the forwarding master. Such a call is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"
-# Sent with a response: the master's time. Units: nanoseconds since the Unix epoch.
+# In a response: the master's time, in nanoseconds since the Unix epoch.
 MASTER_TIME: Final = "orchestra-time"
-# Sent with a stream that an agent opens: the id of the master's request (OpenStream) that it belongs to.
-RELAY: Final = "orchestra-relay"
-# Sent with a call: "Bearer TOKEN".
+# In a stream that an agent opens for logs, exec and the like: the ID of the master's `OpenStream` request for
+# it.
+OPEN_STREAM_ID: Final = "orchestra-relay"
+# In any call: "Bearer TOKEN".
 AUTHORIZATION: Final = "authorization"
-# Sent with a call: the user to act as, and once for each of its groups. Percent-encoded.
+# Kubernetes' user impersonation. The values are percent-encoded, and the group key is repeated for each
+# group.
 IMPERSONATE_USER: Final = "impersonate-user"
 IMPERSONATE_GROUP: Final = "impersonate-group"
 IMPERSONATE_UID: Final = "impersonate-uid"
-# Followed by the key of one of that user's further attributes, which is percent-encoded too.
+# A prefix, followed by the percent-encoded key of one of the user's extra attributes.
 IMPERSONATE_EXTRA: Final = "impersonate-extra-"
-# Sent with the status of a response, once for each warning. UTF-8.
+# In a response's trailing metadata, once for each warning. The value is UTF-8.
 WARNING: Final = "orchestra-warning-bin"
 
-# Smaller differences may be the response's travel time.
+# A smaller difference between two clocks may just be the response's latency.
 _CLOCKS_APART_NS: Final = 2_000_000_000
 
 
-def acting_as(user: str, groups: Iterable[str]) -> tuple[tuple[str, str], ...]:
-    """The metadata of a call on behalf of another user."""
+def impersonation_metadata(user: str, groups: Iterable[str]) -> tuple[tuple[str, str], ...]:
+    """Returns the metadata for a call that impersonates another user."""
     from urllib.parse import quote
 
     return (
@@ -45,9 +51,9 @@ def acting_as(user: str, groups: Iterable[str]) -> tuple[tuple[str, str], ...]:
 
 
 def clock_ahead_ns(master_time: str) -> int:
-    """How far the master's clock is ahead of this machine's; 0 if they differ by less than 2 s.
+    """Returns how far the master's clock is ahead of this machine's, or 0 if they differ by less than 2 s.
 
-    master_time: MASTER_TIME of a response.
+    `master_time` is the value of MASTER_TIME in a response.
     """
     if not master_time.isdecimal():
         return 0

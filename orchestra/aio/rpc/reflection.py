@@ -1,4 +1,6 @@
-"""gRPC's reflection service, v1 and v1alpha: tells tools such as grpcurl the services and their messages.
+"""gRPC's reflection service, v1 and v1alpha, with which tools such as grpcurl discover services and messages.
+
+`RpcServer` adds it to every server.
 
 Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
 """
@@ -13,12 +15,12 @@ from google.protobuf.message import DecodeError
 from grpc_reflection.v1alpha import reflection_pb2 as pb
 
 from orchestra.aio.rpc.contract import Code, Context
-from orchestra.aio.rpc.services import encoded
+from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.base.errors import BadRequest
 
 
-def _stable() -> descriptor_pool.DescriptorPool:
-    """A pool with v1, whose messages are those of v1alpha in another package."""
+def _build_v1_pool() -> descriptor_pool.DescriptorPool:
+    """Derives a descriptor pool for v1 from v1alpha, which differs only in its package name."""
     pool = descriptor_pool.DescriptorPool()
     file = _proto(pb.DESCRIPTOR)
     file.name = file.name.replace("v1alpha", "v1")
@@ -42,21 +44,21 @@ def _proto(file: Any) -> FileDescriptorProto:
     return proto
 
 
-_STABLE: Final = _stable()
-_POOLS: Final = (descriptor_pool.Default(), _STABLE)
+_V1_POOL: Final = _build_v1_pool()
+_POOLS: Final = (descriptor_pool.Default(), _V1_POOL)
 SERVICES: Final[tuple[Any, ...]] = (
     pb.DESCRIPTOR.services_by_name["ServerReflection"],
-    _STABLE.FindServiceByName("grpc.reflection.v1.ServerReflection"),
+    _V1_POOL.FindServiceByName("grpc.reflection.v1.ServerReflection"),
 )
 
 
 class ReflectionService:
-    """Both versions. names: the services to list."""
+    """Implements both versions of the service. `names` are the full names of the services that it lists."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = sorted(names)
 
-    @encoded
+    @with_encoded_requests
     async def ServerReflectionInfo(
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[bytes, None]:
@@ -64,7 +66,7 @@ class ReflectionService:
             try:
                 request = pb.ServerReflectionRequest.FromString(data)
             except DecodeError:
-                raise BadRequest("the message is no ServerReflectionRequest") from None
+                raise BadRequest("the message is not a ServerReflectionRequest") from None
             yield self._answer(request).SerializeToString()
 
     def _answer(self, request: pb.ServerReflectionRequest) -> pb.ServerReflectionResponse:

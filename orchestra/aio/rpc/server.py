@@ -1,8 +1,13 @@
-"""RpcServer: all gRPC servers are made here.
+"""RpcServer, the gRPC server behind every port of a master (a control-plane server).
 
-For every method of an Orchestra service, errors become statuses with details; unexpected exceptions become
-INTERNAL, with the traceback in the log only; unary calls have a deadline even if the caller set none; and
-streams end with UNAVAILABLE when the server stops.
+It wraps each method of a service so that:
+
+- an ApiError becomes a gRPC status with details;
+- an unexpected exception becomes INTERNAL, and its traceback appears only in the log;
+- a unary call has a deadline even if the caller has set none;
+- a stream ends with UNAVAILABLE when the server stops.
+
+The network I/O is done by an "engine": our own HTTP/2 implementation, or grpcio. `engine.py` chooses it.
 """
 
 import asyncio
@@ -15,7 +20,7 @@ from typing import Any, Final, NoReturn, cast
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from orchestra.aio.rpc.channel import check_address
-from orchestra.aio.rpc.contract import Aborted, CallError, Context, Guard, Method, Server, Tls
+from orchestra.aio.rpc.contract import Aborted, AccessGuard, CallError, Context, EngineServer, Method, Tls
 from orchestra.aio.rpc.engine import new_server
 from orchestra.aio.rpc.limits import (
     CALLS_MAX,
@@ -28,7 +33,7 @@ from orchestra.aio.rpc.limits import (
 from orchestra.aio.rpc.metadata import MASTER_TIME
 from orchestra.aio.rpc.services import method_of, path_of, takes_encoded
 from orchestra.aio.rpc.status import abort, code_of, from_call_error
-from orchestra.aio.rpc.web import Web
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
@@ -43,12 +48,13 @@ log = get_logger("rpc")
 Unary = Callable[[Any, Context], Awaitable[Any]]
 Stream = Callable[[Any, Context], AsyncGenerator[Any, None]]
 
-# A caller that disconnects cancels its call's task, too. This argument marks a cancellation by the server.
+# The argument of a CancelledError that `end_call` causes. A caller that disconnects cancels the task without
+# it.
 _ENDED: Final = "ended by the server"
 
 
 def end_call(task: "asyncio.Task[Any]") -> None:
-    """Ends a call, given its task; the caller gets UNAVAILABLE."""
+    """Ends the streaming call that runs in this task. Its caller gets UNAVAILABLE."""
     task.cancel(_ENDED)
 
 
@@ -57,13 +63,14 @@ class ListenError(OrchestraError):
 
 
 class RpcServer:
-    """A gRPC server, with health and reflection.
+    """A gRPC server, with the standard health and reflection services.
 
-    translate: maps exceptions other than ApiErrors to the ApiErrors that callers get.
-    wall_ns: the clock; its time is sent with each response. tls: None for plain text only.
-    guard: checks every call, and has the TLS settings in place of `tls`.
-    web: answers the requests that are no gRPC calls. The engine grpcio takes none.
-    limit: wraps each method outside of the guard, to check its requests before they are parsed.
+    translate: for exception types other than ApiError, a function that returns the ApiError for the caller.
+    wall_ns: a clock in nanoseconds since the epoch. Its time is sent with each successful unary response.
+    tls: None for plain text only.
+    guard: authenticates and authorizes every call. Its TLS settings replace `tls`.
+    web: answers the HTTP requests that are not gRPC calls. The grpcio engine does not support it.
+    limit: wraps each method, outside of the guard's wrapper, to check requests before they are parsed.
     """
 
     def __init__(
@@ -76,13 +83,13 @@ class RpcServer:
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         wall_ns: Callable[[], int] | None = None,
         tls: Tls | None = None,
-        guard: Guard | None = None,
-        web: Web | None = None,
+        guard: AccessGuard | None = None,
+        web: HttpHandler | None = None,
         limit: Callable[[MethodDescriptor, Method], Method] | None = None,
     ) -> None:
         self._guard = guard
         self._limit = limit
-        self._calls = _Calls(translate or {}, wall_ns)
+        self._wrapper = _HandlerWrapper(translate or {}, wall_ns)
         self._methods: dict[str, Method] = {}
         self._names: set[str] = set()
         self._make_server = partial(
@@ -95,25 +102,26 @@ class RpcServer:
             tls=tls,
             web=web,
         )
-        self._server: Server | None = None
+        self._server: EngineServer | None = None
 
     def add(
         self, service: ServiceDescriptor, servicer: object, around: Callable[[Method], Method] | None = None
     ) -> None:
         """Adds a service, whose methods are those of `servicer`.
 
-        Unary methods are coroutines, streaming ones async generators, which are closed before the call ends.
-        Both may return encoded messages, and may take encoded requests (see `encoded`).
-        `around` wraps each method, inside the guard.
+        A method with one response is a coroutine. A method that streams responses is an async generator,
+        which is closed before the call ends. Both may return `bytes` instead of a message, and both receive
+        their requests as `bytes` if they are decorated with `services.with_encoded_requests`. `around` wraps
+        each method, inside the guard's wrapper.
         Raises: TypeError if the servicer lacks a method.
         """
         methods = []
         for method in service.methods:
-            behave = getattr(servicer, method.name, None)
-            if behave is None:
+            handler = getattr(servicer, method.name, None)
+            if handler is None:
                 raise TypeError(f"{type(servicer).__name__} has no method {method.name}")
-            wrapped = self._calls.wrap(method, behave)
-            methods.append(method_of(method, wrapped, takes_encoded=takes_encoded(behave)))
+            wrapped = self._wrapper.wrap(method, handler)
+            methods.append(method_of(method, wrapped, takes_encoded=takes_encoded(handler)))
         self.add_methods(service, methods if around is None else map(around, methods))
 
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
@@ -143,15 +151,18 @@ class RpcServer:
         return port
 
     def open(self) -> None:
-        """Starts to serve without a port: its engine is handed connections. Raises: UsageError."""
+        """Starts to serve without listening.
+
+        The caller passes connections to `engine`. Raises: UsageError.
+        """
         self._server = self._make_engine()
 
     @property
-    def engine(self) -> Server | None:
-        """The engine's server while this one runs."""
+    def engine(self) -> EngineServer | None:
+        """The underlying server of the engine, or None while this server is not running."""
         return self._server
 
-    def _make_engine(self) -> Server:
+    def _make_engine(self) -> EngineServer:
         self._add_health_and_reflection()
         if self._guard is None:
             return self._make_server()
@@ -160,17 +171,20 @@ class RpcServer:
         return server
 
     async def stop(self, grace_seconds: float) -> None:
-        """Refuses new calls, ends streams at once and unary calls after the grace. Safe to call twice."""
+        """Refuses new calls, ends streams at once, and unary calls after `grace_seconds`.
+
+        Safe to call twice.
+        """
         server, self._server = self._server, None
         if server is not None:
             stopping = asyncio.ensure_future(server.stop(grace_seconds))
-            self._calls.end_streams()
+            self._wrapper.end_streams()
             await stopping
 
     @property
     def streams(self) -> int:
         """The number of open streaming calls."""
-        return len(self._calls.streams)
+        return len(self._wrapper.streams)
 
     @property
     def accepted(self) -> int:
@@ -180,7 +194,7 @@ class RpcServer:
     @property
     def handled(self) -> Mapping[tuple[str, str, str], int]:
         """The number of calls that have ended, by service, method and status code."""
-        return self._calls.handled
+        return self._wrapper.handled
 
     def _add_health_and_reflection(self) -> None:
         # Imported here, so that clients, which need neither, do not load them.
@@ -192,7 +206,7 @@ class RpcServer:
             self.add(service, reflection.ReflectionService(names))
 
 
-class _Calls:
+class _HandlerWrapper:
     """Wraps each method of Orchestra's services with error handling, deadlines and counting."""
 
     def __init__(
@@ -202,8 +216,9 @@ class _Calls:
     ) -> None:
         self._wall_ns = wall_ns
         self._translate = tuple(translate.items())
+        # The tasks of the open streaming calls.
         self.streams: set[asyncio.Task[Any]] = set()
-        # Bound: methods times codes.
+        # The number of finished calls, by service, method and status code.
         self.handled: Counter[tuple[str, str, str]] = Counter()
         self._stopping = False
 
@@ -214,18 +229,18 @@ class _Calls:
             end_call(task)
 
     def wrap(self, method: MethodDescriptor, inner: Any) -> Callable[[Any, Context], Awaitable[Any]]:
-        """What an engine runs for a servicer's method."""
+        """Returns the handler that the engine runs for `inner`, which is the servicer's method."""
         path = path_of(method)
         if method.server_streaming:
             return self._stream(path, inner)
-        return self._upload(path, inner) if method.client_streaming else self._unary(path, inner)
+        return self._client_streaming(path, inner) if method.client_streaming else self._unary(path, inner)
 
     def _unary(self, method: str, inner: Unary) -> Unary:
-        async def behave(request: Any, context: Context) -> Any:
-            left = context.time_remaining()
+        async def handler(request: Any, context: Context) -> Any:
+            seconds_left = context.time_remaining()
             try:
                 # The engine enforces the caller's deadline: it cancels this task.
-                if left is not None and left < UNARY_SECONDS_MAX:
+                if seconds_left is not None and seconds_left < UNARY_SECONDS_MAX:
                     answer = await inner(request, context)
                 else:
                     async with asyncio.timeout(UNARY_SECONDS_MAX):
@@ -241,10 +256,10 @@ class _Calls:
             except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                 await self._fail(method, context, error)
 
-        return behave
+        return handler
 
-    def _upload(self, method: str, inner: Unary) -> Unary:
-        async def behave(requests: AsyncIterator[Any], context: Context) -> Any:
+    def _client_streaming(self, method: str, inner: Unary) -> Unary:
+        async def handler(requests: AsyncIterator[Any], context: Context) -> Any:
             with TrackedCall(self.streams):
                 try:
                     self._refuse_when_stopping()
@@ -253,16 +268,16 @@ class _Calls:
                     if error.args != (_ENDED,):
                         # A call that its caller has cancelled needs no answer.
                         raise
-                    await self._ended(context)
+                    await self._abort_ended_call(context)
                 except Aborted:
                     raise
                 except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                     await self._fail(method, context, error)
 
-        return behave
+        return handler
 
     def _stream(self, method: str, inner: Stream) -> Unary:
-        async def behave(request: Any, context: Context) -> None:
+        async def handler(request: Any, context: Context) -> None:
             with TrackedCall(self.streams):
                 try:
                     self._refuse_when_stopping()
@@ -274,13 +289,13 @@ class _Calls:
                     if error.args != (_ENDED,):
                         # A call that its caller has cancelled needs no answer.
                         raise
-                    await self._ended(context)
+                    await self._abort_ended_call(context)
                 except Aborted:
                     raise
                 except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                     await self._fail(method, context, error)
 
-        return behave
+        return handler
 
     def _count(self, method: str, code: str) -> None:
         _, service, name = method.split("/")
@@ -291,7 +306,7 @@ class _Calls:
         if self._stopping:
             raise Unavailable("the master is stopping: dial again", retry_after_ms=100)
 
-    async def _ended(self, context: Context) -> NoReturn:
+    async def _abort_ended_call(self, context: Context) -> NoReturn:
         """Answers a call that end_call() has cancelled."""
         cause = "the master is stopping" if self._stopping else "the master has ended this call"
         await abort(context, Unavailable(f"{cause}: dial again", retry_after_ms=100))

@@ -1,4 +1,7 @@
-"""The two ends of a service, made from its descriptor: what a server offers, and a stub to call it."""
+"""Builds a gRPC service's server methods and its client stub from its protobuf descriptor.
+
+This replaces the code that grpcio-tools would generate, which imports grpcio.
+"""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -12,29 +15,32 @@ from orchestra.aio.rpc.contract import Call, Channel, Context, Metadata, Method
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def encoded(method: F) -> F:
-    """Marks a service method that takes encoded requests, for instance to forward them."""
+def with_encoded_requests(method: F) -> F:
+    """Decorates a service method that receives its requests as `bytes`, for instance to forward them."""
     method.__dict__["takes_encoded"] = True
     return method
 
 
 def takes_encoded(method: object) -> bool:
-    """Whether a service method takes encoded requests."""
+    """Whether a service method is decorated with `with_encoded_requests`."""
     return getattr(method, "takes_encoded", False)
 
 
 def path_of(method: MethodDescriptor) -> str:
-    """The path with which a method is called."""
+    """Returns the HTTP path of a method: "/package.Service/Method"."""
     return f"/{method.containing_service.full_name}/{method.name}"
 
 
 def method_of(
-    method: MethodDescriptor, behave: Callable[[Any, Context], Awaitable[Any]], *, takes_encoded: bool = False
+    method: MethodDescriptor,
+    handler: Callable[[Any, Context], Awaitable[Any]],
+    *,
+    takes_encoded: bool = False,
 ) -> Method:
-    """A method for an engine's server. behave: see contract.Method."""
+    """Returns the `Method` that a server needs to serve this descriptor with this handler."""
     return Method(
         path_of(method),
-        behave,
+        handler,
         None if takes_encoded else GetMessageClass(method.input_type).FromString,
         GetMessageClass(method.output_type).SerializeToString,
         method.client_streaming,
@@ -51,7 +57,7 @@ class _Stub:
         self._service = service
 
     def __getattr__(self, name: str) -> Callable[..., Call]:
-        """Makes the callable of a method at its first call."""
+        """Creates the callable for a method on first use, and caches it as an attribute."""
         method = self._service.methods_by_name.get(name)
         if method is None:
             raise AttributeError(f"{self._service.full_name} has no method {name}")
@@ -75,24 +81,24 @@ class _Stub:
 
 def _with_metadata(
     call: Callable[..., Call],
-    more: Callable[[], Metadata],
+    extra_metadata: Callable[[], Metadata],
     *request: Any,
     metadata: Metadata | None = None,
     **options: Any,
 ) -> Call:
-    return call(*request, metadata=(*(metadata or ()), *more()), **options)
+    return call(*request, metadata=(*(metadata or ()), *extra_metadata()), **options)
 
 
 def channel_of(caller: Any) -> Channel:
-    """The channel that a `stub` calls on."""
+    """Returns the channel of a stub that `stub()` has created."""
     channel: Channel = caller._channel
     return channel
 
 
 def stub(channel: Channel, service: ServiceDescriptor, metadata: Callable[[], Metadata] | None = None) -> Any:
-    """Calls a service's methods, its attributes: `await stub(channel, service).Get(request, timeout=1)`.
+    """Returns a client stub for a service. Use it as `await stub(channel, service).Get(request, timeout=1)`.
 
-    Annotate the variable with the generated type, such as ObjectsAsyncStub, which only type checkers import.
-    metadata: returns what to send with each call.
+    Annotate the variable with the generated type, such as ObjectsAsyncStub, which exists only for type
+    checkers. `metadata` is called for each call, and returns additional metadata to send with it.
     """
     return _Stub(channel, service, metadata)

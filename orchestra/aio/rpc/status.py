@@ -1,7 +1,8 @@
-"""Converts ApiErrors to gRPC statuses with google.rpc details, and back; explains calls without an answer.
+"""Converts ApiErrors to gRPC statuses with google.rpc details on the server, and back on the client.
 
 Codes and details follow https://google.aip.dev/193. ErrorInfo.reason is Kubernetes' StatusReason. It decides
-the class of the received ApiError, because several classes share a code.
+the class of the received ApiError, because several classes share a code. For a call that got no such status,
+for example because the master (the control-plane server) is down, the client writes a message of its own.
 """
 
 from collections.abc import Mapping
@@ -41,13 +42,13 @@ from orchestra.base.units import NS_PER_MS
 
 DOMAIN: Final = "orchestra"
 DETAILS_KEY: Final = "grpc-status-details-bin"
-# In ErrorInfo.metadata: "no" means that the request has not taken effect and never will.
+# The entry "done": "no" in ErrorInfo.metadata means that the request has not taken effect and never will.
 _DONE: Final = "done"
 _NO: Final = "no"
-# Of the status' message. The details contain all violations.
+# A longer message is truncated, and ends with _TRUNCATION_MARK. The details still list the violations.
 _MESSAGE_CHARS_MAX: Final = 2048
-_CUT: Final = " …"
-# Beside an error, whose details take up to half of the trailers.
+_TRUNCATION_MARK: Final = " …"
+# The most warnings that are sent with an error, whose details may take up half of the trailers' size limit.
 _WARNINGS_MAX: Final = 16
 
 CODES: Final[Mapping[type[ApiError], Code]] = {
@@ -68,30 +69,29 @@ CODES: Final[Mapping[type[ApiError], Code]] = {
 }
 
 _BY_REASON: Final = {cls.reason: cls for cls in API_ERRORS}
-# For a status without our details, from gRPC itself or another server.
+# The error class for a status without our details, which comes from gRPC itself or from another kind of
+# server.
 _BY_CODE: Final[Mapping[Code, type[ApiError]]] = {
     code: cls for cls, code in CODES.items() if cls is not Invalid
 }
-_NAMED: Final = (NotFound, AlreadyExists, Conflict)
-_PRECONDITIONS: Final = (PreconditionFailed, Conflict)
+# The errors whose status includes a ResourceInfo, and those whose status includes a PreconditionFailure.
+_WITH_RESOURCE_INFO: Final = (NotFound, AlreadyExists, Conflict)
+_WITH_PRECONDITION_FAILURE: Final = (PreconditionFailed, Conflict)
 
 
 def to_status(error: ApiError) -> Status:
-    """The error as google.rpc.Status.
-
-    Bound: METADATA_BYTES_MAX; violations beyond it are left out.
-    """
+    """Converts an error to a google.rpc.Status. Violations that do not fit into the trailers are omitted."""
     message = error.message
     if len(message) > _MESSAGE_CHARS_MAX:
-        message = message[:_MESSAGE_CHARS_MAX] + _CUT
+        message = message[:_MESSAGE_CHARS_MAX] + _TRUNCATION_MARK
     status = Status(code=code_of(error).value, message=message)
     _add(status, details.ErrorInfo(reason=error.reason, domain=DOMAIN, metadata=_metadata_of(error)))
-    if isinstance(error, _NAMED) and (error.kind or error.name):
+    if isinstance(error, _WITH_RESOURCE_INFO) and (error.kind or error.name):
         _add(
             status,
             details.ResourceInfo(resource_type=error.kind, resource_name=error.name, description=message),
         )
-    if isinstance(error, _PRECONDITIONS):
+    if isinstance(error, _WITH_PRECONDITION_FAILURE):
         failed = details.PreconditionFailure.Violation(
             type=error.reason, subject=f"{error.kind}/{error.name}", description=message
         )
@@ -105,12 +105,12 @@ def to_status(error: ApiError) -> Status:
 
 
 def code_of(error: ApiError) -> Code:
-    """The gRPC code of an error."""
+    """Returns the gRPC status code for an error."""
     return CODES[_BY_REASON[error.reason]]
 
 
 async def abort(context: Context, error: ApiError) -> NoReturn:
-    """Ends the call with the error, and with the warnings that it has got. Raises: Aborted."""
+    """Ends the call with the error, and with the warnings that its handler has added. Raises: Aborted."""
     status = to_status(error)
     warnings = [each for each in context.trailing_metadata() if each[0] == WARNING][:_WARNINGS_MAX]
     await context.abort(
@@ -119,9 +119,9 @@ async def abort(context: Context, error: ApiError) -> NoReturn:
 
 
 def from_call_error(error: CallError, target: str = "") -> ApiError:
-    """The ApiError of a failed call, of the class that the server raised.
+    """Returns the ApiError for a failed call, of the same class as the error that the server raised.
 
-    target: the dialled address, for error messages.
+    `target` is the dialed address, or several separated by commas. It appears in error messages.
     """
     status = _details_of(error)
     if status is None:
@@ -141,7 +141,8 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
         else []
     )
     message = status.message
-    if cls is Invalid and message.endswith(_CUT) and violations:
+    if cls is Invalid and message.endswith(_TRUNCATION_MARK) and violations:
+        # Rebuild the full message from the violations.
         message = invalid(kind, name, violations).message
     retry_after_ms = None
     if isinstance(retry, details.RetryInfo):
@@ -167,9 +168,11 @@ def _metadata_of(error: ApiError) -> dict[str, str]:
 
 
 def _bad_request(error: ApiError) -> details.BadRequest:
+    """Returns as many of the error's violations as fit into half of the trailers' size limit."""
     left = METADATA_BYTES_MAX // 2
     answer = details.BadRequest()
     for violation in error.violations:
+        # The 16 bytes allow for protobuf's tags and lengths.
         left -= len(violation.path) + len(violation.message) + len(violation.reason) + 16
         if left < 0:
             break
@@ -219,7 +222,7 @@ def _details_of(error: CallError) -> Status | None:
 
 
 def _without_details(error: CallError, target: str) -> ApiError:
-    """The ApiError for an error of gRPC itself or of another server."""
+    """Returns the ApiError for a failure of the connection, or for a status that is not from Orchestra."""
     code = error.code
     details = error.details
     where = f" at {target}" if target else ""

@@ -1,21 +1,26 @@
-"""An HTTP request that is no gRPC call, as its handler sees it, whether HTTP/1.1 or HTTP/2 carries it."""
+"""The interface between a server port and its handler for plain HTTP requests, as opposed to gRPC calls.
+
+Kubernetes' REST API, the image registry and the dashboard are such handlers. They see the same `HttpRequest`
+for HTTP/2, which our own implementation serves, and for HTTP/1.1, which aiohttp serves.
+"""
 
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.contract import RequestOrigin
 
-# Names are lower case. A name may stand several times.
+# Names are in lower case. A name may occur several times.
 Headers = Sequence[tuple[str, str]]
-# In a reply, this header asks the client to use another connection from now on, in HTTP/2 too.
+# In a response, this header asks the client to use a new connection for further requests, also with HTTP/2.
 CLOSE: Final = ("connection", "close")
-# How long a connection that has sent everything waits for a slow client to read it and to close.
+# How long the server waits, after it has sent everything, for a slow client to read it and close the
+# connection.
 LINGER_SECONDS: Final = 300.0
 
 
-class Reply(NamedTuple):
-    """A whole response. The server adds its length, and sends no body to a HEAD request."""
+class HttpResponse(NamedTuple):
+    """A complete response. The server adds Content-Length, and omits the body for a HEAD request."""
 
     status: int
     headers: Headers = ()
@@ -23,17 +28,17 @@ class Reply(NamedTuple):
 
 
 def json_reply(
-    value: Any, *headers: tuple[str, str], status: int = 200, media_type: str = "application/json"
-) -> Reply:
+    value: object, *headers: tuple[str, str], status: int = 200, media_type: str = "application/json"
+) -> HttpResponse:
     """Returns a response with a value as JSON."""
-    return Reply(status, (("content-type", media_type), *headers), json.dumps(value).encode())
+    return HttpResponse(status, (("content-type", media_type), *headers), json.dumps(value).encode())
 
 
 class WebSocket(Protocol):
-    """A request that has become a WebSocket. Pings are answered while a task waits in `receive`."""
+    """The server's side of a WebSocket. Pings are answered only while a task waits in `receive`."""
 
     async def receive(self) -> bytes | str | None:
-        """Returns the next message, or None once the other end has closed."""
+        """Returns the next message, or None once the client has closed the WebSocket."""
         ...
 
     async def send(self, message: bytes | str) -> None:
@@ -41,34 +46,36 @@ class WebSocket(Protocol):
         ...
 
     async def keep_alive(self) -> None:
-        """Sends a pong without a ping, while nobody waits in `receive`. Raises: ConnectionError."""
+        """Sends an unsolicited pong. Use it while no task waits in `receive`. Raises: ConnectionError."""
         ...
 
     async def close(self) -> None:
-        """Ends the WebSocket in the orderly way."""
+        """Closes the WebSocket with the closing handshake."""
         ...
 
 
 class CannotUpgrade(ValueError):
-    """A request does not ask for another protocol in the way that HTTP/1.1 demands."""
+    """A request is not a valid HTTP/1.1 request to upgrade to another protocol."""
 
 
-class Request:
-    """One request, with the means to answer it piece by piece. Each version of HTTP has a subclass.
+class HttpRequest:
+    """One request, with methods to stream its body and its response.
 
-    Its handler's task is cancelled when the client gives up or disconnects.
+    HTTP/1.1 and HTTP/2 each have a subclass.
+
+    The handler's task is cancelled when the client cancels the request or disconnects.
     """
 
     __slots__ = ("has_begun", "headers", "method", "origin", "target")
 
-    def __init__(self, method: str, target: str, headers: Headers, origin: Origin) -> None:
+    def __init__(self, method: str, target: str, headers: Headers, origin: RequestOrigin) -> None:
         self.method = method
         # The path and the query, as the client sent them.
         self.target = target
-        # HTTP/2's authority stands here as `host`.
+        # HTTP/2's `:authority` appears here as `host`.
         self.headers = headers
         self.origin = origin
-        # Whether the status is sent, so that no Reply can follow.
+        # Whether the status has been sent, so that the handler can no longer return an HttpResponse.
         self.has_begun = False
 
     def header(self, name: str) -> str:
@@ -79,7 +86,7 @@ class Request:
         return ""
 
     def values(self, name: str) -> list[str]:
-        """Returns the items of a header that is a list, whether commas or lines part them."""
+        """Returns the items of a list-valued header, which may be comma-separated or on several lines."""
         items = (item.strip() for key, value in self.headers if key == name for item in value.split(","))
         return [item for item in items if item]
 
@@ -88,43 +95,47 @@ class Request:
         raise NotImplementedError
 
     def peer_certificate(self) -> bytes | None:
-        """Returns the client's certificate as DER, or None if it has shown none."""
+        """Returns the client's certificate as DER, or None if it has presented none."""
         raise NotImplementedError
 
     async def read(self) -> bytes:
-        """Returns the next piece of the body, and b"" at its end. Raises: ConnectionError."""
+        """Returns the next chunk of the body, or b"" at its end. Raises: ConnectionError."""
         raise NotImplementedError
 
     async def begin(self, status: int, headers: Headers) -> None:
-        """Sends status and headers. The body follows by `write`, and ends when the handler returns."""
+        """Sends the status and the headers.
+
+        The body follows with `write`, and ends when the handler returns.
+        """
         raise NotImplementedError
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
-        """Sends a piece of the body, and waits while the client reads slowly.
+        """Sends a chunk of the body, and waits while the client reads slowly.
 
-        Raises: ConnectionError, also if the client has not taken the piece within `seconds`.
+        Raises: ConnectionError, also if the client has not read the chunk within `seconds`.
         """
         raise NotImplementedError
 
     def abort(self) -> None:
-        """Breaks the response off, so that the client cannot take it for a whole one."""
+        """Aborts the response, so that the client cannot mistake it for a complete one."""
         raise NotImplementedError
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
-        """Accepts the request as a WebSocket, with a protocol that it offers. Raises: CannotUpgrade.
+        """Accepts the request as a WebSocket, with a subprotocol that it has offered. Raises: CannotUpgrade.
 
-        One that `is_bulk` carries files. It takes large messages, leaves it to `close` to answer the client's
-        close, and there waits for a slow client, which would otherwise lose the end of what was sent.
+        Set `is_bulk` for a WebSocket that may carry files. It accepts larger messages, and does not answer
+        the client's Close frame until `close` is called. `close` then waits for a slow client, which would
+        otherwise lose the end of the data.
         """
         raise CannotUpgrade("a WebSocket needs HTTP/1.1")
 
     async def switch(self, headers: Headers) -> None:
-        """Answers 101 with these headers. From then on, `read` and `write` carry the connection's own bytes.
+        """Sends 101 Switching Protocols. From then on, `read` and `write` carry the connection's raw bytes.
 
         Raises: CannotUpgrade.
         """
         raise CannotUpgrade("an upgrade to another protocol needs HTTP/1.1")
 
 
-# Answers a request: it returns a Reply, or None after it has used `begin`, `websocket` or `switch`.
-Web = Callable[[Request], Awaitable[Reply | None]]
+# Answers a request. It returns an HttpResponse, or None if it has used `begin`, `websocket` or `switch`.
+HttpHandler = Callable[[HttpRequest], Awaitable[HttpResponse | None]]

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
-from orchestra.aio.rpc.services import encoded
+from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
 from orchestra.api.etcd.header import Headers
@@ -62,7 +62,7 @@ class KvService:
                 if created := await namespace_begins_after(self._store, asked, each.revision):
                     raise Compacted(created)
 
-    @encoded
+    @with_encoded_requests
     async def put(self, data: bytes) -> bytes:
         """Takes the encoded request, which becomes the log entry. Returns the encoded response."""
         put = put_of(decoded(pb.PutRequest, data))
@@ -102,7 +102,7 @@ class KvService:
         await compute_in_thread_if(is_long(deleted), partial(fill_delete, response, deleted), "encoding")
         return response
 
-    @encoded
+    @with_encoded_requests
     async def txn(self, data: bytes) -> bytes:
         """Takes the encoded request, returns the encoded response."""
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED

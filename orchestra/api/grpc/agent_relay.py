@@ -14,8 +14,8 @@ from typing import Final
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.contract import EOF, Call, CallError, Context
-from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, STREAMS_PER_CONNECTION_MAX
-from orchestra.aio.rpc.metadata import HELD
+from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE, STREAMS_PER_CONNECTION_MAX
+from orchestra.aio.rpc.metadata import RELAY_VIA_FOLLOWER
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
@@ -105,7 +105,7 @@ class AgentRelay:
     def _lane(self) -> _Lane:
         lane = next((each for each in self._lanes if each.sessions < LANE_SESSIONS_MAX), None)
         if lane is None:
-            self._lanes.append(lane := _Lane(self._forwarding.sibling(PATIENT_KEEPALIVE)))
+            self._lanes.append(lane := _Lane(self._forwarding.sibling(LARGE_CLUSTER_KEEPALIVE)))
         return lane
 
     async def session(
@@ -115,7 +115,9 @@ class AgentRelay:
         lane = self._lane() if is_held else _Lane(self._forwarding)
         lane.sessions += 1
         try:
-            async with lane.forwarding.session(context, ((HELD, "true"),) if is_held else ()) as call:
+            async with lane.forwarding.session(
+                context, ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
+            ) as call:
                 await self._run(_Relayed(call, context, leader, is_held), requests)
         finally:
             lane.sessions -= 1

@@ -13,10 +13,16 @@ from google.protobuf.message import DecodeError, Message
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE
-from orchestra.aio.rpc.metadata import FORWARDED_BY, HELD, LOST_MASTER, RELAY, WANTS_RELAY
+from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE
+from orchestra.aio.rpc.metadata import (
+    FORWARDED_BY,
+    LOST_MASTER,
+    OPEN_STREAM_ID,
+    RELAY_VIA_FOLLOWER,
+    WANTS_RELAY,
+)
 from orchestra.aio.rpc.server import TrackedCall, end_call
-from orchestra.aio.rpc.services import encoded
+from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
 from orchestra.api.grpc.leader_watch import Changed as Changed
@@ -99,15 +105,15 @@ class AgentsService:
         self._sessions.is_stopping = True
         self.close()
 
-    @encoded
+    @with_encoded_requests
     async def Session(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[Any, None]:
         metadata = {key: str(value) for key, value in context.invocation_metadata()}
         lost = metadata.get(LOST_MASTER, "")
         relay = metadata.get(FORWARDED_BY, "")
-        is_held = HELD in metadata
+        is_held = RELAY_VIA_FOLLOWER in metadata
         if is_held:
             # The agent may wait in line. For its own connection, the Welcome then sets the keep-alive.
-            context.origin().keepalive = PATIENT_KEEPALIVE
+            context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
         if not is_held and (other := await self._leader_to_relay_to(lost, context)):
             log.info("relaying an agent that does not reach the leader", leader=lost)
             with self._watch:
@@ -142,7 +148,7 @@ class AgentsService:
     async def _forward(self, method: str, request: Message, context: Context) -> bytes:
         return await self._forwarding.unary(f"{_SERVICE}/{method}", request.SerializeToString(), context)
 
-    @encoded
+    @with_encoded_requests
     async def PushLog(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         async with aclosing(self._relay("PushLog", requests, context)) as inputs:
             async for message in inputs:
@@ -176,7 +182,7 @@ class AgentsService:
             await self._hub.attend(request)
         yield agent.VouchReceipt()
 
-    @encoded
+    @with_encoded_requests
     async def PushStream(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         async with aclosing(self._relay("PushStream", requests, context)) as inputs:
             async for message in inputs:
@@ -187,9 +193,9 @@ class AgentsService:
     ) -> AsyncGenerator[bytes, None]:
         """Sends an agent's output to the caller that waits for it, and yields what the caller sends."""
         hub = self._hub
-        id_ = _metadata(context, RELAY)
+        id_ = _metadata(context, OPEN_STREAM_ID)
         if hub is None:
-            stream = self._forwarding.both(f"{_SERVICE}/{method}", outputs, context, ((RELAY, id_),))
+            stream = self._forwarding.both(f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, id_),))
         else:
             stream = hub.relays.accept(id_, outputs)
         with TrackedCall(self._calls):

@@ -6,7 +6,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.rpc.services import encoded
+from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.copy_streams import converse, run_commands
 from orchestra.api.requests.forwarding import Forwarding
@@ -132,7 +132,7 @@ class BackupsService:
         found = await run_commands(hub, [(node, _command(volume, CopyCommand.LOOK))])
         return pb.HasVolumeResponse(has_data=found.kept)
 
-    @encoded
+    @with_encoded_requests
     async def PutVolume(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         if self._agents.hub is None:
             answers = self._forwarding.both(f"/{BACKUPS.full_name}/PutVolume", requests, context)

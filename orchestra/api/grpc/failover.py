@@ -1,7 +1,7 @@
 """Sends clients on to another master while this one is out of touch with the group.
 
 Their calls would wait here until they time out. A client that knows only this master is better off waiting,
-so only those that send HAS_OTHERS are refused.
+so only those that send HAS_OTHER_MASTERS are refused.
 """
 
 import asyncio
@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Final
 
-from orchestra.aio.rpc.contract import Context, Guard, Method, Tls
-from orchestra.aio.rpc.metadata import HAS_OTHERS
+from orchestra.aio.rpc.contract import AccessGuard, Context, Method, Tls
+from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import Unavailable
@@ -24,7 +24,7 @@ _WATCH: Final = "/orchestra.api.v1.Objects/Watch"
 class Deflection:
     """A Guard around another one: checking a caller may need the group, too."""
 
-    def __init__(self, guard: Guard, contact: Contact) -> None:
+    def __init__(self, guard: AccessGuard, contact: Contact) -> None:
         self._guard = guard
         self._contact = contact
         self._watches: set[asyncio.Task[Any]] = set()
@@ -50,21 +50,21 @@ class Deflection:
         contact = self._contact
         if method.path in _ALWAYS_SERVED:
             return method
-        inner = self._tracked(method) if method.path == _WATCH else method.behave
+        inner = self._tracked(method) if method.path == _WATCH else method.handler
 
         def behave(request: Any, context: Context) -> Awaitable[Any]:
-            if contact.problem and HAS_OTHERS in context.invocation_metadata():
+            if contact.problem and HAS_OTHER_MASTERS in context.invocation_metadata():
                 return _refuse(context, contact.problem)
             return inner(request, context)
 
-        return replace(method, behave=behave)
+        return replace(method, handler=behave)
 
     def _tracked(self, method: Method) -> Callable[[Any, Context], Awaitable[Any]]:
         async def behave(request: Any, context: Context) -> Any:
-            if HAS_OTHERS not in context.invocation_metadata():
-                return await method.behave(request, context)
+            if HAS_OTHER_MASTERS not in context.invocation_metadata():
+                return await method.handler(request, context)
             with TrackedCall(self._watches):
-                return await method.behave(request, context)
+                return await method.handler(request, context)
 
         return behave
 

@@ -6,10 +6,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
-from orchestra.aio.rpc.contract import Context, Guard, Method
+from orchestra.aio.rpc.contract import AccessGuard, Context, Method
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
-from orchestra.aio.rpc.web import Web
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.api.grpc.agent_service import AgentsService, Changed
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
@@ -69,9 +69,9 @@ class ApiServer:
         leader_changed: Changed | None = None,
         members: Members | None = None,
         keepalive: Keepalive = SESSION_KEEPALIVE,
-        guard: Guard | None = None,
+        guard: AccessGuard | None = None,
         tls: TlsFor = no_tls,
-        web: Web | None = None,
+        web: HttpHandler | None = None,
         registry: RegistryService | None = None,
     ) -> None:
         self.objects = ObjectsService(objects)
@@ -138,9 +138,9 @@ class ApiServer:
 
     def _routed(self, method: Method) -> Method:
         def behave(request: Any, context: Context) -> Awaitable[Any]:
-            return (method.behave if self._route is None else self._route(method, context))(request, context)
+            return (method.handler if self._route is None else self._route(method, context))(request, context)
 
-        return replace(method, behave=behave)
+        return replace(method, handler=behave)
 
     async def metrics(self) -> "Metrics":
         """One scrape by Prometheus, of all processes of the master."""

@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
-from orchestra.aio.rpc.services import encoded
+from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.requests.connect_admission import review_stream
 from orchestra.api.requests.pod_streams import PodStreams, right_to_open
 from orchestra.base.errors import BadRequest
@@ -24,7 +24,7 @@ class StreamsService:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    @encoded
+    @with_encoded_requests
     async def Open(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         request = _request_in(await anext(requests, b""))
         await CALLER.get().require(right_to_open(request))

@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, UNARY_SECONDS_DEFAULT, Keepalive
-from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
+from orchestra.aio.rpc.metadata import FORWARDED_BY, impersonation_metadata
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.errors import Unavailable
@@ -158,7 +158,7 @@ class Forwarding:
     def _metadata(self) -> Metadata:
         """The leader checks the caller's rights again, and audits the call under its name."""
         user = CALLER.get().user
-        return ((FORWARDED_BY, self._name), *acting_as(user.name, user.groups))
+        return ((FORWARDED_BY, self._name), *impersonation_metadata(user.name, user.groups))
 
     async def _acquire(self, context: Context | None) -> Channel:
         """The channel to the leader, for one call; end it with _release()."""

@@ -71,16 +71,16 @@ def with_value_limit(
             request = decode(data)
         except DecodeError as error:
             await abort(context, BadRequest(f"the request is not valid protobuf: {error}"))
-        return await method.behave(request, context)
+        return await method.handler(request, context)
 
     def behave(request: Any, context: Context) -> Any:
         if type(request) is _Unparsed:
             return count_and_behave(request.data, context)
-        return method.behave(request, context)
+        return method.handler(request, context)
 
     if method.streams_requests:
         return replace(method, decode=decode_streamed)
-    return replace(method, decode=decode_if_short, behave=behave)
+    return replace(method, decode=decode_if_short, handler=behave)
 
 
 async def _has_more_values_aside(message: Descriptor, data: bytes, limit: int) -> bool:

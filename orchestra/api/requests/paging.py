@@ -10,11 +10,11 @@ from typing import Final, Protocol, TypeVar
 
 from google.protobuf.message import Message
 
-from orchestra.aio.rpc.limits import STOCK_RESPONSE_BYTES_MAX
+from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.base.errors import BadRequest, Expired
 
 # What the items of one page may take. The rest is for the continue token and the page's other fields.
-PAGE_BYTES_MAX: Final = STOCK_RESPONSE_BYTES_MAX - 4096
+PAGE_BYTES_MAX: Final = GRPC_DEFAULT_RESPONSE_BYTES_MAX - 4096
 # The most that protobuf adds to an item of a page: tags and lengths.
 ITEM_OVERHEAD_BYTES: Final = 16
 

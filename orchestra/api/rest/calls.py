@@ -12,7 +12,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
-from orchestra.aio.rpc.web import Headers, Reply, Request
+from orchestra.aio.rpc.web import Headers, HttpRequest, HttpResponse
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.rest import formats
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
@@ -35,7 +35,7 @@ SMALL_BYTES: Final = 16 << 10
 _CALLER_BYTES_MAX: Final = 48 << 20
 _ALL_BYTES_MAX: Final = 4 * _CALLER_BYTES_MAX
 
-Handler = Callable[["Call"], Awaitable[Reply | None]]
+Handler = Callable[["Call"], Awaitable[HttpResponse | None]]
 # As a key of `Route.handlers`, it stands for every verb that has no handler of its own.
 ANY_VERB: Final = "*"
 # A client that takes no piece of a response for this long is disconnected.
@@ -58,7 +58,7 @@ class Bodies:
         self._held: Counter[str] = Counter()
         self._total = 0
 
-    async def read(self, request: Request, caller: str) -> bytes:
+    async def read(self, request: HttpRequest, caller: str) -> bytes:
         """Reads a whole body, which counts until `release`. Raises: BadRequest, TooManyRequests."""
         length = request.header("content-length")
         if len(length) > 18 or (length.isdecimal() and int(length) > BODY_BYTES_MAX):
@@ -169,7 +169,7 @@ class Call:
     route: Route
 
     def __init__(
-        self, request: Request, target: Target, bodies: Bodies, warnings: Callable[[], list[str]]
+        self, request: HttpRequest, target: Target, bodies: Bodies, warnings: Callable[[], list[str]]
     ) -> None:
         self.request = request
         self.target = target
@@ -289,21 +289,21 @@ class Call:
 
     def reply(
         self, message: Message, status: int = 200, type_: Type | None = None, form: Format | None = None
-    ) -> Reply:
+    ) -> HttpResponse:
         """Returns the response with an object, by default of the route's kind. Raises: NotAcceptable."""
         form = form or self.format()
         body = formats.one(form, type_ or self.route.type, message.SerializeToString())
-        return Reply(status, (("content-type", form.media),), body)
+        return HttpResponse(status, (("content-type", form.media),), body)
 
-    def document(self, value: Any, form: Format | None = None) -> Reply:
+    def document(self, value: Any, form: Format | None = None) -> HttpResponse:
         """Returns the response with a JSON value, as JSON or YAML. Raises: NotAcceptable."""
         form = form or self.format()
         media = formats.YAML if form.media == formats.YAML else formats.JSON
-        return Reply(200, (("content-type", media),), formats.document(form, value))
+        return HttpResponse(200, (("content-type", media),), formats.document(form, value))
 
     async def send(
         self, media: str, pieces: Iterable[bytes], more: Headers = (), *, is_long: bool = False
-    ) -> Reply | None:
+    ) -> HttpResponse | None:
         """Answers with a body of any size, and lets other tasks run between its chunks.
 
         is_long: a single piece may take long, so a thread makes them.
@@ -317,7 +317,7 @@ class Call:
                 await self.request.write(held, SILENCE_SECONDS)
             held = chunk
         if not self.request.has_begun:
-            return Reply(200, headers, held or b"")
+            return HttpResponse(200, headers, held or b"")
         await self.request.write(held or b"", SILENCE_SECONDS)
         return None
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest.aggregation.discovery import merged
 from orchestra.api.rest.aggregation.documents import first_fetch
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
@@ -76,7 +76,7 @@ class _Discovery:
             for route in routes
         ]
 
-    async def root(self, call: Call) -> Reply:
+    async def root(self, call: Call) -> HttpResponse:
         form = call.format(_AGGREGATED)
         is_core = call.target.path.rstrip("/") == "/api"
         own = await self._groups("" if is_core else None)
@@ -107,7 +107,7 @@ class _Discovery:
             tag = f'"{hashlib.sha256(reply.body).hexdigest().upper()}"'
             headers = ("etag", tag), ("vary", "Accept")
             if call.has_tag(tag):
-                return Reply(304, headers)
+                return HttpResponse(304, headers)
             media = f"{form.media};g=apidiscovery.k8s.io;v=v2;as={_AGGREGATED}"
             return reply._replace(headers=(("content-type", media), *headers))
         if is_core:
@@ -118,7 +118,7 @@ class _Discovery:
         listed = [_group(name, versions) for name, versions in groups.items()]
         return call.document({"kind": "APIGroupList", "apiVersion": "v1", "groups": listed})
 
-    async def below(self, call: Call) -> Reply | None:
+    async def below(self, call: Call) -> HttpResponse | None:
         root, *parts = call.target.path.strip("/").split("/")
         group, version, *more = ("", *parts) if root == "api" else (*parts, "")
         if any(more) or not (group or root == "api"):
@@ -133,7 +133,7 @@ class _Discovery:
             raise no_such_path()
         return call.document({"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)})
 
-    async def _resources(self, group: str, version: str, call: Call) -> Reply:
+    async def _resources(self, group: str, version: str, call: Call) -> HttpResponse:
         if version not in (versions := (await self._groups(group)).get(group, {})):
             raise no_such_path()
         return call.document(
@@ -156,7 +156,7 @@ class _Discovery:
         digest = hashlib.sha256(f"{kind.group}/{stored.version}/{kind.kind}".encode()).digest()
         return {"storageVersionHash": base64.b64encode(digest[:8]).decode()}
 
-    async def paths(self, call: Call) -> Reply:
+    async def paths(self, call: Call) -> HttpResponse:
         paths = self._routes.paths()
         for name, versions in merged(await self._groups(), await self._routes.aggregator.services()).items():
             start = f"/apis/{name}" if name else "/api"

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.healthz import PROBES, Probes
@@ -47,12 +47,12 @@ def add_health(
     )
 
 
-async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: Call) -> Reply:
+async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: Call) -> HttpResponse:
     text = (await metrics()).text().encode()
-    return Reply(200, (("content-type", "text/plain; version=0.0.4; charset=utf-8"),), text)
+    return HttpResponse(200, (("content-type", "text/plain; version=0.0.4; charset=utf-8"),), text)
 
 
-async def _version(call: Call) -> Reply:
+async def _version(call: Call) -> HttpResponse:
     major, minor, _ = KUBERNETES_VERSION.split(".")
     machine = platform.machine()
     return call.document(
@@ -77,7 +77,7 @@ class _Health:
     def __init__(self, problem: Callable[[], str]) -> None:
         self._problem = problem
 
-    async def components(self, call: Call) -> Reply | None:
+    async def components(self, call: Call) -> HttpResponse | None:
         """Answers `kubectl get componentstatuses`."""
         form = call.format(formats.TABLE)
         name = call.target.name

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Literal
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
@@ -90,7 +90,7 @@ class Probes:
         # How often each check has run, by its name, its probe and its outcome.
         self._counts: Counter[tuple[str, str, str]] = Counter()
 
-    async def answer(self, call: Call) -> Reply:
+    async def answer(self, call: Call) -> HttpResponse:
         """Answers a probe, or one check of it such as /readyz/etcd."""
         probe, _, only = call.target.path.strip("/").partition("/")
         if only and only not in _checks_of(probe):
@@ -102,9 +102,9 @@ class Probes:
         if only:
             why = results[only]
             return (
-                Reply(500, _TEXT, f"internal server error: {why}\n".encode())
+                HttpResponse(500, _TEXT, f"internal server error: {why}\n".encode())
                 if why
-                else Reply(200, _TEXT, b"ok")
+                else HttpResponse(200, _TEXT, b"ok")
             )
         excluded = {name.strip() for value in call.query.all("exclude") for name in value.split(",")} - {""}
         if probe == "livez":
@@ -120,12 +120,12 @@ class Probes:
             lines.append(f"[-]{name} failed: {why}" if why else f"[+]{name} ok")
             has_failed = has_failed or bool(why)
         if not has_failed and "verbose" not in call.query:
-            return Reply(200, _TEXT, b"ok")
+            return HttpResponse(200, _TEXT, b"ok")
         if unknown := sorted(excluded - results.keys())[:_EXCLUDED_SHOWN_MAX]:
             listed = ",".join(f'"{name[:100]}"' for name in unknown)
             lines.append(f"warn: some health checks cannot be excluded: no matches for {listed}")
         lines.append(f"{probe} check {'failed' if has_failed else 'passed'}\n")
-        return Reply(500 if has_failed else 200, _TEXT, "\n".join(lines).encode(errors="replace"))
+        return HttpResponse(500 if has_failed else 200, _TEXT, "\n".join(lines).encode(errors="replace"))
 
     async def metrics(self) -> Metrics:
         """Returns the present result of each check, and how often the probes have seen it pass and fail."""

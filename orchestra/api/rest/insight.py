@@ -10,7 +10,7 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.insight import Insight
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
@@ -32,13 +32,13 @@ _LARGE_BYTES: Final = 32 << 10
 def add_insight(routes: Routes, insight: Insight) -> None:
     """Adds the paths. Every user may ask, and gets what its rights allow."""
 
-    async def why(call: Call) -> Reply:
+    async def why(call: Call) -> HttpResponse:
         return await _reply(await insight.Why(request_of(pb.Ref(), call.query)))
 
-    async def why_url(call: Call) -> Reply:
+    async def why_url(call: Call) -> HttpResponse:
         return await _reply(await insight.WhyUrl(request_of(pb.UrlRequest(), call.query)))
 
-    async def history(call: Call) -> Reply:
+    async def history(call: Call) -> HttpResponse:
         return await _reply(await insight.History(request_of(pb.HistoryRequest(), call.query)))
 
     async def overview(call: Call) -> None:
@@ -121,6 +121,8 @@ def _line(update: bytes) -> bytes:
     return _json_with(pb.OverviewUpdate.FromString(update), "cards", _card_json) + b"\n"
 
 
-async def _reply(message: Message) -> Reply:
+async def _reply(message: Message) -> HttpResponse:
     is_large = message.ByteSize() > _LARGE_BYTES // 4
-    return Reply(200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), "encoding"))
+    return HttpResponse(
+        200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), "encoding")
+    )

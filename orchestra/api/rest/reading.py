@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.objects import check_continue, check_past_read, revision_of, selectors
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.rendering import Showing
@@ -50,7 +50,7 @@ class Reading:
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
 
-    async def get(self, call: Call) -> Reply:
+    async def get(self, call: Call) -> HttpResponse:
         """Answers with the newest state of one object, which is never older than a version that is named."""
         showing = Showing(call, self._objects.clock)
         target = call.target
@@ -60,7 +60,7 @@ class Reading:
         encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
         return await showing.one(encoded)
 
-    async def list(self, call: Call) -> Reply | None:
+    async def list(self, call: Call) -> HttpResponse | None:
         """Answers with a page, or without a `limit` with all objects."""
         showing = Showing(call, self._objects.clock, is_list=True)
         query = call.query

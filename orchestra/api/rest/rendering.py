@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
@@ -32,7 +32,7 @@ LONG_ITEM_BYTES: Final = 16 << 10
 
 def small_table(
     call: Call, form: Format, headers: Sequence[str], rows: Iterable[tuple[Message, Sequence[Any]]]
-) -> Reply:
+) -> HttpResponse:
     """Returns a Table for a kind that is not stored. Each row is an object and its cells."""
     listed = [
         {"cells": row, "object": json.loads(formats.typed_json(call.route.type, obj.SerializeToString()))}
@@ -99,13 +99,13 @@ class Showing:
             return form.media != formats.PROTOBUF and self.included == "Object"
         return form.pretty or form.media == formats.YAML or (form.as_kind == TABLE and not kind.is_built_in)
 
-    async def one(self, encoded: bytes, status: int = 200) -> Reply:
+    async def one(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
         if weight(encoded) > LONG_BYTES and (self.form.media != formats.PROTOBUF or self._resource.is_view):
             return await compute_in_thread(partial(self._one, encoded, status), "encoding")
         return self._one(encoded, status)
 
-    def _one(self, encoded: bytes, status: int) -> Reply:
+    def _one(self, encoded: bytes, status: int) -> HttpResponse:
         encoded = as_seen_by(self._call.request.header("user-agent"), self._resource.stored, encoded)
         if self.form.as_kind == TABLE:
             body = self.table(encoded)
@@ -113,13 +113,13 @@ class Showing:
                 body = formats.document(self.form, large_json.loads(body))
         else:
             body = formats.one(self.form, self.type, self.converted(encoded))
-        return Reply(status, (("content-type", self.form.media),), body)
+        return HttpResponse(status, (("content-type", self.form.media),), body)
 
-    async def written(self, obj: UntypedObject, status: int = 200) -> Reply:
+    async def written(self, obj: UntypedObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
         return await self.one(public(obj).SerializeToString(), status)
 
-    async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> Reply | None:
+    async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
         """Answers with a list of encoded objects."""
         if self.form.as_kind == TABLE:
             head = self._head(to_json(metadata), has_columns=True)

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.reviews import own_rules, reviewed_user
 from orchestra.api.rest.calls import Call, Handler, Route
 from orchestra.api.rest.routes import Routes
@@ -62,7 +62,7 @@ class _Reviews:
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
-    async def token(self, call: Call) -> Reply:
+    async def token(self, call: Call) -> HttpResponse:
         """Says whose a token is. A wrong token is an answer, and no failure."""
         review = await _question(call)
         spec = review.spec
@@ -81,7 +81,7 @@ class _Reviews:
             _describe(status.user, identity.user)
         return call.reply(review, 201)
 
-    async def own_user(self, call: Call) -> Reply:
+    async def own_user(self, call: Call) -> HttpResponse:
         """Says who the caller is."""
         review = await _question(call)
         review.metadata.Clear()
@@ -89,7 +89,7 @@ class _Reviews:
         _describe(review.status.userInfo, CALLER.get().user)
         return call.reply(review, 201)
 
-    async def access(self, call: Call) -> Reply:
+    async def access(self, call: Call) -> HttpResponse:
         """Says whether the named user, or the caller, may do something."""
         review = await _question(call)
         kind = call.route.kind
@@ -108,7 +108,7 @@ class _Reviews:
             status.evaluationError = error.message
         return call.reply(review, 201)
 
-    async def own_rules(self, call: Call) -> Reply:
+    async def own_rules(self, call: Call) -> HttpResponse:
         """Lists what the caller's roles allow in a namespace."""
         review = await _question(call)
         if not review.spec.namespace:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.objects import Watches
 from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.calls import Call, Handler, Route
@@ -101,7 +101,7 @@ class Routes:
             found = forms[resource] = {route.name.partition("/")[2]: route for route in self._make(resource)}
         return found
 
-    async def _by_newest(self, write: Handler, call: Call) -> Reply | None:
+    async def _by_newest(self, write: Handler, call: Call) -> HttpResponse | None:
         """Runs a write of a custom object, and again if it was refused by a schema that is outdated."""
         try:
             return await write(call)

@@ -9,7 +9,7 @@ from typing import Any, Final
 from orchestra.aio.deadlines import SharedTimeout
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
-from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Reply, Request
+from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, HttpRequest, HttpResponse
 from orchestra.api.requests.rights import about, about_selected
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import ANY_VERB, Bodies, Call, Handler
@@ -72,7 +72,7 @@ class RestApi:
         self._handled: Counter[tuple[str, str, str, str, str, int]] = Counter()
         routes.kinds.follow(self._forget_counts)
 
-    async def answer(self, request: Request) -> Reply | None:
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request, also one that fails."""
         context = WebContext(request)
         call = None
@@ -119,7 +119,7 @@ class RestApi:
         if self._gate is not None:
             self._gate.flows.add_metrics(metrics)
 
-    async def _admitted(self, call: Call, context: WebContext) -> Reply | None:
+    async def _admitted(self, call: Call, context: WebContext) -> HttpResponse | None:
         """Runs the request's handler, if its caller may."""
         target = call.target
         gate = self._gate
@@ -158,7 +158,7 @@ class RestApi:
             await self._routes.defined.catch_up()
             handler, is_stream = self._route(call)
 
-        async def run(call: Call, _: object = None) -> Reply | None:
+        async def run(call: Call, _: object = None) -> HttpResponse | None:
             if warning := _DEPRECATED.get((target.group, target.plural)) or _warning_of(call):
                 call.warn(warning)
             if is_stream:
@@ -194,7 +194,7 @@ class RestApi:
             return _not_allowed, False
         return handler, route.is_stream or target.verb == "watch"
 
-    async def _stream(self, call: Call, handler: Handler) -> Reply | None:
+    async def _stream(self, call: Call, handler: Handler) -> HttpResponse | None:
         task = asyncio.current_task()
         assert task is not None
         self._streams[task] = call
@@ -208,7 +208,7 @@ class RestApi:
         finally:
             del self._streams[task]
 
-    def _failed(self, request: Request, call: Call | None, error: Exception) -> Reply | None:
+    def _failed(self, request: HttpRequest, call: Call | None, error: Exception) -> HttpResponse | None:
         known = (
             None if isinstance(error, ConnectionError) and request.has_begun else _api_error(request, error)
         )
@@ -244,7 +244,7 @@ def _warning_of(call: Call) -> str:
     return call.resource.warning if hasattr(call, "route") and call.route.resource else ""
 
 
-async def _check_stranger(gate: Gate, request: Request, token: str) -> None:
+async def _check_stranger(gate: Gate, request: HttpRequest, token: str) -> None:
     """Refuses a request without credentials, unless the cluster is open.
 
     Coming from the master's own machine counts for nothing here: any program that fetches a URL for others
@@ -296,22 +296,22 @@ def _stored_right(call: Call) -> Attributes:
     return asked._replace(group=resource.group) if resource.is_view else asked
 
 
-async def _not_found(call: Call) -> Reply:
+async def _not_found(call: Call) -> HttpResponse:
     raise no_such_path()
 
 
-async def _not_allowed(call: Call) -> Reply:
+async def _not_allowed(call: Call) -> HttpResponse:
     raise NotSupported("the server does not allow this method on the requested resource")
 
 
-def _elsewhere(call: Call, problem: str) -> Reply:
+def _elsewhere(call: Call, problem: str) -> HttpResponse:
     """Refuses a request. Its client tries again on a new connection, which may reach another master."""
     error = Unavailable(f"nothing was done: {problem}", retry_after_ms=1000, not_done=True)
     reply = error_reply(call.request, error)
     return reply._replace(headers=(*reply.headers, CLOSE))
 
 
-def _api_error(request: Request, error: Exception) -> ApiError:
+def _api_error(request: HttpRequest, error: Exception) -> ApiError:
     if isinstance(error, ApiError):
         return error
     if isinstance(error, StoreUnavailable):
@@ -328,7 +328,7 @@ def _api_error(request: Request, error: Exception) -> ApiError:
     return InternalError("Internal error occurred: see the master's log")
 
 
-def error_reply(request: Request, error: ApiError, group: str = "") -> Reply:
+def error_reply(request: HttpRequest, error: ApiError, group: str = "") -> HttpResponse:
     """Returns the response with an error as a Status, in the form that the client prefers."""
     status = failure(error, group)
     try:
@@ -339,4 +339,4 @@ def error_reply(request: Request, error: ApiError, group: str = "") -> Reply:
     headers = [("content-type", form.media)]
     if seconds := status.details.retryAfterSeconds:
         headers.append(("retry-after", str(seconds)))
-    return Reply(status.code, headers, formats.one(form, formats.STATUS, status.SerializeToString()))
+    return HttpResponse(status.code, headers, formats.one(form, formats.STATUS, status.SerializeToString()))

@@ -6,7 +6,7 @@ Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 import contextlib
 from typing import Final
 
-from orchestra.aio.rpc.web import Reply, json_reply
+from orchestra.aio.rpc.web import HttpResponse, json_reply
 from orchestra.api.requests.tokens import (
     BOUND_KINDS,
     TOKEN_SECONDS_MAX,
@@ -54,7 +54,7 @@ class _Tokens:
         self._objects = objects
         self._gate = gate
 
-    async def create(self, call: Call) -> Reply:
+    async def create(self, call: Call) -> HttpResponse:
         """Answers a TokenRequest. A dry run gets no token."""
         target = call.target
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
@@ -117,7 +117,7 @@ class _Tokens:
             raise _replaced(kind.kind, reference.name, "bound object reference", reference.uid)
         return bound
 
-    async def issuer(self, call: Call) -> Reply:
+    async def issuer(self, call: Call) -> HttpResponse:
         """Answers with the discovery document or with the key set. An open cluster has neither."""
         keys = self._gate.keys
         try:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.long_work import compute_in_thread
-from orchestra.aio.rpc.web import Request
+from orchestra.aio.rpc.web import HttpRequest
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, revision_of
@@ -195,14 +195,14 @@ class _Events:
         return encode("BOOKMARK", mark.SerializeToString())
 
 
-async def _write(request: Request, pieces: Iterable[bytes]) -> None:
+async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
             await yield_if_due(for_response=True)
         await request.write(chunk, SILENCE_SECONDS)
 
 
-async def over_websocket(request: Request, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
+async def over_websocket(request: HttpRequest, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
     """Accepts a WebSocket, and has `run` send on it until either side ends."""
     offered = [
         each for each in request.values("sec-websocket-protocol") if not each.startswith(TOKEN_PROTOCOL)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final, cast
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.objects import shown_after_delete
 from orchestra.api.rest.calls import SMALL_BYTES, Call
@@ -57,7 +57,7 @@ class Writing:
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
 
-    async def create(self, call: Call) -> Reply:
+    async def create(self, call: Call) -> HttpResponse:
         """Creates the body's object."""
         showing = Showing(call, self._objects.clock)
         how = write_options(call, "CreateOptions")
@@ -70,7 +70,7 @@ class Writing:
             CALLER.get().name_object(created.metadata.name)
         return await showing.written(created, 201)
 
-    async def update(self, call: Call) -> Reply:
+    async def update(self, call: Call) -> HttpResponse:
         """Replaces an object, or the part of it that the subresource names. Some kinds it also creates."""
         showing = Showing(call, self._objects.clock)
         how = write_options(call, "UpdateOptions")
@@ -82,7 +82,7 @@ class Writing:
         )
         return await showing.written(updated, 201 if is_new else 200)
 
-    async def patch(self, call: Call) -> Reply:
+    async def patch(self, call: Call) -> HttpResponse:
         """Patches an object or its subresource. A server-side apply may create it."""
         showing = Showing(call, self._objects.clock)
         obj, is_new = await self._patched(call)
@@ -128,7 +128,7 @@ class Writing:
             *named, tree, force=query.flag("force"), subresource=target.subresource, dry_run=dry_run, how=how
         )
 
-    async def delete(self, call: Call) -> Reply:
+    async def delete(self, call: Call) -> HttpResponse:
         """Deletes an object, or marks it if something holds it."""
         showing = Showing(call, self._objects.clock)
         target = call.target
@@ -154,7 +154,7 @@ class Writing:
             await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200
         )
 
-    async def delete_collection(self, call: Call) -> Reply | None:
+    async def delete_collection(self, call: Call) -> HttpResponse | None:
         """Deletes what the selectors choose, and answers with those objects."""
         showing = Showing(call, self._objects.clock, is_list=True)
         kind = call.resource.stored
@@ -185,7 +185,7 @@ class Writing:
             items[part] = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
         return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 
-    async def get_scale(self, call: Call) -> Reply:
+    async def get_scale(self, call: Call) -> HttpResponse:
         """Answers with an object's Scale."""
         form = call.format(TABLE)
         target = call.target
@@ -200,7 +200,7 @@ class Writing:
         ]
         return small_table(call, form, ("Name", "Desired", "Available", "Age"), [(scale, cells)])
 
-    async def update_scale(self, call: Call) -> Reply:
+    async def update_scale(self, call: Call) -> HttpResponse:
         """Sets an object's replicas from a Scale."""
         form = call.format()
         how = write_options(call, "UpdateOptions")
@@ -210,12 +210,12 @@ class Writing:
         scale = await self._objects.update_scale(call.resource.stored, scale, dry_run=dry_run, how=how)
         return call.reply(scale, form=form)
 
-    async def patch_scale(self, call: Call) -> Reply:
+    async def patch_scale(self, call: Call) -> HttpResponse:
         """Patches an object's Scale."""
         form = call.format()
         return call.reply(scale_of((await self._patched(call))[0], call.resource), form=form)
 
-    async def evict(self, call: Call) -> Reply:
+    async def evict(self, call: Call) -> HttpResponse:
         """Deletes a pod within its disruption budgets."""
         form = call.format()
         how = write_options(call, "CreateOptions")
@@ -228,7 +228,7 @@ class Writing:
         await self._objects.evict(target.namespace, target.name, options, how=how)
         return call.reply(success(201), 201, STATUS, form)
 
-    async def bind(self, call: Call) -> Reply:
+    async def bind(self, call: Call) -> HttpResponse:
         """Gives a pod its node, as another scheduler does."""
         form = call.format()
         how = write_options(call, "CreateOptions")

@@ -5,7 +5,7 @@ A ping and a heartbeat each cost about 0.1 ms, so those of a small cluster would
 
 from typing import Final
 
-from orchestra.aio.rpc.limits import PATIENT_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
+from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
@@ -46,7 +46,7 @@ LEASE_EXTENSION_MS_MAX: Final = 90_000
 SMALL: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
 # Each pace of a large cluster, after the multiple of LARGE_NODES above which it holds.
 _STEPS: Final = (
-    (25, Pace(20_000, PATIENT_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
+    (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
     # Even this one has some slack, which gives agents the patience to wait behind each other's handshakes.

@@ -5,7 +5,7 @@ import contextlib
 import contextvars
 from collections.abc import Callable
 
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
@@ -64,7 +64,7 @@ class AgentSession:
         # The master that relays this session, "" if the agent has dialled this one.
         self.relay = ""
         # The agent's own connection to this master, if it has one.
-        self.origin: Origin | None = None
+        self.origin: RequestOrigin | None = None
         # Whether the stream has ended in an orderly way, and whether the same agent has opened another one.
         self.is_closed_by_peer = self.is_replaced = False
         # The last one; it carries the node's usage.

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self, TypeVar
 from yarl import URL
 
 from orchestra.aio.racing import first_to_succeed
-from orchestra.aio.rpc.metadata import HAS_OTHERS
+from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
 from orchestra.aio.waiting import run_to_completion
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
@@ -63,7 +63,8 @@ class Registry:
         self._choosing = asyncio.Lock()
         if self._is_to_choose:
             endpoints = [
-                replace(each, headers=(*each.headers, HAS_OTHERS), has_fallback=True) for each in endpoints
+                replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
+                for each in endpoints
             ]
         self._sessions = [Session(each, is_last=not each.has_fallback) for each in endpoints]
 

@@ -8,7 +8,7 @@ import os
 import re
 from typing import Final
 
-from orchestra.aio.rpc.web import Headers, Reply, Request
+from orchestra.aio.rpc.web import Headers, HttpRequest, HttpResponse
 from orchestra.base.log import get_logger
 from orchestra.images.registry.disk import CHUNK_BYTES, Disk, Draft
 from orchestra.images.registry.errors import Refusal
@@ -20,7 +20,7 @@ _SILENCE_SECONDS: Final = 60
 _RANGE: Final = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
 
 
-async def read(request: Request, size: int) -> bytes:
+async def read(request: HttpRequest, size: int) -> bytes:
     """Reads a request's body until it has `size` bytes or more, or the body ends. Raises: Refusal."""
     parts = []
     try:
@@ -35,13 +35,15 @@ async def read(request: Request, size: int) -> bytes:
     return b"".join(parts)
 
 
-async def receive(request: Request, disk: Disk, draft: Draft) -> None:
+async def receive(request: HttpRequest, disk: Disk, draft: Draft) -> None:
     """Appends a request's body to a draft. Raises: Refusal, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
         await disk.run(draft.append, chunk)
 
 
-async def send(request: Request, disk: Disk, digest: str, size: int, headers: Headers) -> Reply | None:
+async def send(
+    request: HttpRequest, disk: Disk, digest: str, size: int, headers: Headers
+) -> HttpResponse | None:
     """Answers with a piece, or with the range that the request names. Raises: OSError."""
     status = 200
     start = 0
@@ -51,11 +53,11 @@ async def send(request: Request, disk: Disk, digest: str, size: int, headers: He
         status = 206
         (start, stop) = _range(asked, size)
         if start >= stop:
-            return Reply(416, [("content-range", f"bytes */{size}")])
+            return HttpResponse(416, [("content-range", f"bytes */{size}")])
         headers.append(("content-range", f"bytes {start}-{stop - 1}/{size}"))
     headers.append(("content-length", str(stop - start)))
     if request.method == "HEAD":
-        return Reply(status, headers)
+        return HttpResponse(status, headers)
     with await disk.open(digest) as file:
         try:
             await request.begin(status, [*headers, API_VERSION])

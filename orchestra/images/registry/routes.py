@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlencode
 
-from orchestra.aio.rpc.web import Reply, Request, json_reply
+from orchestra.aio.rpc.web import HttpRequest, HttpResponse, json_reply
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import check_digest, digest_of, is_digest
 from orchestra.images.oci.errors import FormatError
@@ -35,7 +35,7 @@ class Exchange:
     The constructor raises Refusal for a path or a method that the protocol does not have.
     """
 
-    def __init__(self, service: RegistryService, request: Request) -> None:
+    def __init__(self, service: RegistryService, request: HttpRequest) -> None:
         self._request = request
         self._path, _, query = request.target.partition("?")
         self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
@@ -52,11 +52,11 @@ class Exchange:
         if part == "_pieces":
             self.rights = [CONNECT_PEER]
 
-    async def answer(self) -> Reply | None:
+    async def answer(self) -> HttpResponse | None:
         """Runs the request's handler. Raises: ApiError, OSError, and FormatError for a malformed digest."""
         return await self._handler(self)
 
-    async def _version(self) -> Reply:
+    async def _version(self) -> HttpResponse:
         return json_reply({})
 
     async def _blob(self) -> Record:
@@ -76,21 +76,21 @@ class Exchange:
             return False
         return True
 
-    async def _get_blob(self) -> Reply | None:
+    async def _get_blob(self) -> HttpResponse | None:
         record = await self._blob()
         if self._request.method != "HEAD":
             await self._pieces.ensure(record)
         elif not await self._is_available(record):
-            return Reply(404)
+            return HttpResponse(404)
         return await bodies.send(
             self._request, self._disk, record.digest, record.size, [(_DIGEST, record.digest)]
         )
 
-    async def _delete_blob(self) -> Reply:
+    async def _delete_blob(self) -> HttpResponse:
         await self._records.remove(await self._blob())
-        return Reply(202)
+        return HttpResponse(202)
 
-    async def _begin_upload(self) -> Reply:
+    async def _begin_upload(self) -> HttpResponse:
         query = self._query
         source = query.get("from", "")
         digest = query.get("mount", "")
@@ -115,12 +115,12 @@ class Exchange:
                 raise Refusal(416, "BLOB_UPLOAD_INVALID", f"the next chunk begins at byte {draft.size}")
         await bodies.receive(self._request, self._disk, draft)
 
-    async def _continue_upload(self) -> Reply:
+    async def _continue_upload(self) -> HttpResponse:
         async with self._uploads.use(self._name, self._item) as draft:
             await self._append(draft)
             return self._progress(202, draft.size)
 
-    async def _finish_upload(self) -> Reply:
+    async def _finish_upload(self) -> HttpResponse:
         digest = check_digest(self._query.get("digest", ""))
         async with self._uploads.use(self._name, self._item) as draft:
             await self._append(draft)
@@ -133,23 +133,27 @@ class Exchange:
         await self._records.add(record)
         return self._created("blobs", digest)
 
-    async def _get_upload(self) -> Reply:
+    async def _get_upload(self) -> HttpResponse:
         async with self._uploads.use(self._name, self._item) as draft:
             return self._progress(204, draft.size)
 
-    async def _cancel_upload(self) -> Reply:
+    async def _cancel_upload(self) -> HttpResponse:
         async with self._uploads.use(self._name, self._item):
             await self._uploads.end(self._item)
-        return Reply(204)
+        return HttpResponse(204)
 
-    def _progress(self, status: int, size: int) -> Reply:
+    def _progress(self, status: int, size: int) -> HttpResponse:
         place = f"/v2/{self._name}/blobs/uploads/{self._item}"
         received = f"0-{max(size - 1, 0)}"
-        return Reply(status, [("location", place), ("range", received), ("docker-upload-uuid", self._item)])
+        return HttpResponse(
+            status, [("location", place), ("range", received), ("docker-upload-uuid", self._item)]
+        )
 
-    def _created(self, part: str, digest: str, *more: tuple[str, str]) -> Reply:
+    def _created(self, part: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
         CALLER.get().annotate("annotations", {"digest": digest})
-        return Reply(201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more])
+        return HttpResponse(
+            201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more]
+        )
 
     async def _manifest(self) -> Record:
         name = self._name
@@ -164,12 +168,12 @@ class Exchange:
             )
         return record
 
-    async def _get_manifest(self) -> Reply:
+    async def _get_manifest(self) -> HttpResponse:
         record = await self._manifest()
         data = await self._pieces.read(record)
-        return Reply(200, [("content-type", record.media_type), (_DIGEST, record.digest)], data)
+        return HttpResponse(200, [("content-type", record.media_type), (_DIGEST, record.digest)], data)
 
-    async def _put_manifest(self) -> Reply:
+    async def _put_manifest(self) -> HttpResponse:
         disk = self._disk
         tag = "" if ":" in self._item else self._item
         if tag and not is_tag(tag):
@@ -192,23 +196,23 @@ class Exchange:
         await self._records.add(record, parts_of(self._name, parsed), tag)
         return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))
 
-    async def _delete_manifest(self) -> Reply:
+    async def _delete_manifest(self) -> HttpResponse:
         record = await self._manifest()
         if is_digest(self._item):
             await self._records.remove(record)
         else:
             await self._records.untag(self._name, self._item)
-        return Reply(202)
+        return HttpResponse(202)
 
-    async def _tags(self) -> Reply:
+    async def _tags(self) -> HttpResponse:
         tags = [record_of(kv).name async for kv in self._records.scan(key_of(TAGS, self._name))]
         return self._page("tags", tags, name=self._name)
 
-    async def _catalog(self) -> Reply:
+    async def _catalog(self) -> HttpResponse:
         names = {record_of(kv).repository async for kv in self._records.scan(key_of(TAGS))}
         return self._page("repositories", sorted(names))
 
-    def _page(self, field: str, names: list[str], **more: str) -> Reply:
+    def _page(self, field: str, names: list[str], **more: str) -> HttpResponse:
         count = self._query.get("n", str(_PAGE_MAX))
         last = self._query.get("last", "")
         if not re.fullmatch("[0-9]{1,18}", count):
@@ -223,7 +227,7 @@ class Exchange:
         """Returns the header that leads to the page after this item."""
         return "link", f'<{self._path}?{urlencode({**self._query, "last": last}, safe="/:")}>; rel="next"'
 
-    async def _referrers(self) -> Reply:
+    async def _referrers(self) -> HttpResponse:
         subject = check_digest(self._item)
         # A media type has no space, but often a plus that its client has not escaped.
         wanted = self._query.get("artifactType", "").replace(" ", "+")
@@ -249,14 +253,14 @@ class Exchange:
         index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": listed}
         return json_reply(index, *headers, media_type=OCI_INDEX)
 
-    async def _get_piece(self) -> Reply | None:
+    async def _get_piece(self) -> HttpResponse | None:
         if not self._item:
-            return Reply(200, [(MASTER.lower(), self._pieces.master)])
+            return HttpResponse(200, [(MASTER.lower(), self._pieces.master)])
         if (size := await self._disk.run(self._disk.size, self._item)) is None:
             raise Refusal(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
         return await bodies.send(self._request, self._disk, self._item, size, [])
 
-    async def _put_piece(self) -> Reply:
+    async def _put_piece(self) -> HttpResponse:
         disk = self._disk
         digest = check_digest(self._item)
         draft = await disk.run(disk.draft)
@@ -265,11 +269,11 @@ class Exchange:
             await disk.run(disk.keep, draft, digest)
         finally:
             await disk.run(draft.discard)
-        return Reply(201)
+        return HttpResponse(201)
 
 
 # Maps a part of the API and an HTTP method to the verb that a role must grant, and to the handler.
-_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[Reply | None]]]]] = {
+_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[HttpResponse | None]]]]] = {
     ("", "GET"): ("", Exchange._version),
     ("_catalog", "GET"): ("list", Exchange._catalog),
     ("_pieces", "GET"): ("get", Exchange._get_piece),

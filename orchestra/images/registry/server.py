@@ -6,8 +6,8 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.rpc.metadata import HAS_OTHERS
-from orchestra.aio.rpc.web import Reply, Request, json_reply
+from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
+from orchestra.aio.rpc.web import HttpRequest, HttpResponse, json_reply
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -50,12 +50,12 @@ class Server:
         self._hosts = {each.lower() for each in ("localhost", os.uname().nodename, *service.hosts)}
         self._requests = 0
 
-    async def answer(self, request: Request) -> Reply | None:
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request, also one that fails."""
         try:
             self._refuse_browsers(request)
             problem = self._service.out_of_touch()
-            if problem and request.header(HAS_OTHERS[0]):
+            if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             exchange = Exchange(self._service, request)
             reply = await WebContext(request).guarded(
@@ -71,7 +71,7 @@ class Server:
             return None
         return reply and reply._replace(headers=(*reply.headers, API_VERSION))
 
-    async def _answer(self, exchange: Exchange, context: Context) -> Reply | None:
+    async def _answer(self, exchange: Exchange, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
         release = CALLER.get().hold()
@@ -92,7 +92,7 @@ class Server:
             self._requests -= 1
             release()
 
-    def _refuse_browsers(self, request: Request) -> None:
+    def _refuse_browsers(self, request: HttpRequest) -> None:
         """Refuses requests from web browsers.
 
         The owner's browser counts as a local caller, and any web page can make it send requests. A page whose
@@ -113,7 +113,7 @@ class Server:
             raise Forbidden("without TLS, call this master by its IP address or as localhost")
 
 
-def _reply_of(error: ApiError) -> Reply:
+def _reply_of(error: ApiError) -> HttpResponse:
     if isinstance(error, Refusal):
         status = error.status
         word = error.word

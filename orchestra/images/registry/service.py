@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.web import Reply, Request
+from orchestra.aio.rpc.web import HttpRequest, HttpResponse
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
@@ -60,12 +60,12 @@ class RegistryService:
         supervisor.start("image-copies", self._follow)
         supervisor.start("image-collector", self._tidy)
 
-    async def answer(self, request: Request) -> Reply | None:
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request for a path below /v2."""
         if self._server is None:
             module = await import_in_thread(f"{__package__}.server")
             self._server = self._server or module.Server(self)
-        return cast("Reply | None", await self._server.answer(request))
+        return cast("HttpResponse | None", await self._server.answer(request))
 
     async def close(self) -> None:
         """Ends the transfers between masters."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from orchestra.aio.rpc.channel import TlsFor, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Method, Tls
-from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
+from orchestra.aio.rpc.metadata import FORWARDED_BY, impersonation_metadata
 from orchestra.aio.rpc.status import abort, is_from_orchestra
 from orchestra.base.errors import Unavailable
 from orchestra.pb import agent_v1_pb2 as agent
@@ -40,7 +40,7 @@ class Passing:
         """Returns what serves a call: the method itself, unless the call is for the control plane."""
         if method.path.startswith(_AGENTS) or FORWARDED_BY in dict(context.invocation_metadata()):
             return partial(self._pass, method)
-        return method.behave
+        return method.handler
 
     def _open(self, address: str) -> Channel:
         if self._channel is None or (address, self._tls(address)) != self._dialled:
@@ -57,7 +57,7 @@ class Passing:
         kept = [each for each in context.invocation_metadata() if each[0].startswith(_OWN_METADATA)]
         options = {
             "timeout": context.time_remaining(),
-            "metadata": (*kept, *acting_as(user.name, user.groups)),
+            "metadata": (*kept, *impersonation_metadata(user.name, user.groups)),
         }
         # A stream of one request is a unary request on the wire, and likewise for responses.
         call = channel.stream_stream(method.path, _encoded)(**options)

@@ -138,7 +138,7 @@ class Parent:
         if not self._has_spread and ready == len(self._names):
             self._has_spread = True
             if len(self._names) > 1:
-                self._engine.send_away()
+                self._engine.drain_connections()
         while True:
             self._spread(Charges(), None)
             untold, process.untold = process.untold, Charges()
@@ -155,7 +155,7 @@ class Parent:
         """Has the process at an address take the place of this one's control plane, or of one that died."""
         if self._stop_own_plane is not None and not self._has_moved.is_set():
             # Agents and masters that are connected here come back on new connections.
-            self._engine.send_away()
+            self._engine.drain_connections()
             await run_to_completion(self._stop_own_plane())
             # The other process has filled its caches before it said that it is ready.
             self._backend.set_cold(False)

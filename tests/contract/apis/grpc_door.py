@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from orchestra.aio.rpc.engine import ENGINE, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, HTTP2
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.client import Client, Credentials
@@ -21,7 +21,7 @@ async def grpc_door(objects: ObjectStore) -> AsyncIterator[Door]:
     """Serves the objects and yields a `Client`, which is a Door as it is."""
     with unix_sockets_in_memory(), pytest.MonkeyPatch.context() as environment:
         # The other engine, grpcio, opens its sockets without the event loop.
-        environment.setenv(ENGINE, HTTP2)
+        environment.setenv(ENGINE_VARIABLE, HTTP2)
         server = ApiServer(objects, MasterInfo("m1"))
         await server.start(_ADDRESS)
         try:

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.rpc import blocking
-from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
+from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.metadata import MASTER_TIME
 from orchestra.aio.rpc.server import RpcServer
@@ -66,7 +66,7 @@ async def test_an_error_is_left_to_the_real_channel() -> None:
         raise NotFound(f"no {text}")
 
     async with serving(refuse) as address:
-        with pytest.raises(Unanswered, match="no pod"):
+        with pytest.raises(BlockingCallError, match="no pod"):
             await asyncio.to_thread(calls, address, "pod")
 
 
@@ -113,13 +113,13 @@ def listening(reply: bytes | None) -> Iterator[str]:
     ],
 )
 def test_an_answer_that_is_no_grpc(reply: bytes) -> None:
-    with listening(reply) as address, pytest.raises(Unanswered):
+    with listening(reply) as address, pytest.raises(BlockingCallError):
         calls(address, "a")
 
 
 def test_a_silent_server(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocking, "ANSWER_SECONDS", 0.05)
-    with listening(None) as address, pytest.raises(Unanswered):
+    with listening(None) as address, pytest.raises(BlockingCallError):
         calls(address, "a")
 
 
@@ -132,7 +132,7 @@ def test_nothing_listens() -> None:
 
 @pytest.mark.parametrize("address", ["unix:/run/master", "127.0.0.1", ":7070", "a:b", "127.0.0.1:99999999"])
 def test_an_address_for_the_real_channel(address: str) -> None:
-    with pytest.raises(Unanswered):
+    with pytest.raises(BlockingCallError):
         BlockingChannel(address)
 
 
@@ -162,7 +162,7 @@ async def test_a_stream_outlasts_silence_and_windows_and_ends_with_its_error(mon
     server.add(STREAMING, SimpleNamespace(Talk=talk))
     port = await server.start("127.0.0.1:0")
     try:
-        with pytest.raises(Unanswered, match="the pod has gone"):
+        with pytest.raises(BlockingCallError, match="the pod has gone"):
             await asyncio.to_thread(heard, f"127.0.0.1:{port}", answers)
     finally:
         await server.stop(0)
@@ -172,5 +172,8 @@ async def test_a_stream_outlasts_silence_and_windows_and_ends_with_its_error(mon
 def test_a_stream_ends_when_its_server_answers_no_ping(monkeypatch) -> None:
     monkeypatch.setattr(blocking, "CLIENT_KEEPALIVE", Keepalive(5, 5, without_calls=False))
     # The kernel accepts the connection, and nobody reads it.
-    with socket.create_server(("127.0.0.1", 0)) as server, pytest.raises(Unanswered, match="does not answer"):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        pytest.raises(BlockingCallError, match="does not answer"),
+    ):
         heard(f"127.0.0.1:{server.getsockname()[1]}", [])

@@ -11,7 +11,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
@@ -24,7 +24,7 @@ ENDS = service("orchestra.test.Ends", download="Download", both="Both")
 
 @pytest.fixture(autouse=True, params=[GRPCIO, HTTP2])
 def engine(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(ENGINE, request.param)
+    monkeypatch.setenv(ENGINE_VARIABLE, request.param)
 
 
 @asynccontextmanager

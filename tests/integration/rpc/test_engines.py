@@ -11,7 +11,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import EOF, CallError, Channel, Code, Method
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2, new_channel, new_server
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2, new_channel, new_server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE
 from orchestra.base.errors import UsageError
 from tests.waiting import DEADLINE_SECONDS
@@ -24,7 +24,7 @@ class Rig:
     """A server with one method for each kind of call, whose handlers tests define."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, caller: str, server: str) -> None:
-        self._choose = lambda name: monkeypatch.setenv(ENGINE, name)
+        self._choose = lambda name: monkeypatch.setenv(ENGINE_VARIABLE, name)
         self._caller, self._server = caller, server
 
     @asynccontextmanager
@@ -277,6 +277,6 @@ async def test_a_taken_port(rig: Rig) -> None:
 
 
 def test_an_unknown_engine_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(ENGINE, "http3")
+    monkeypatch.setenv(ENGINE_VARIABLE, "http3")
     with pytest.raises(UsageError, match="it can be grpcio or http2"):
         new_channel("127.0.0.1:1", keepalive=CLIENT_KEEPALIVE, request_bytes_max=1)

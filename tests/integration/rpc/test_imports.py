@@ -6,7 +6,7 @@ from pathlib import Path
 
 import orchestra
 import orchestra_agent
-from orchestra.aio.rpc.engine import ENGINE, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, HTTP2
 
 EVERYTHING = """
 import asyncio, importlib, sys
@@ -46,7 +46,7 @@ def test_without_grpcio_nothing_imports_grpc() -> None:
     assert len(names) > 400
     done = subprocess.run(
         [sys.executable, "-c", EVERYTHING, *names],
-        env={ENGINE: HTTP2},
+        env={ENGINE_VARIABLE: HTTP2},
         capture_output=True,
         text=True,
         check=True,

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc.heads import request_block
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.http2.grpc.heads import fixed_request_block
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE
 from orchestra.linux.socket_filter import RETURN, attach_filter
 from orchestra.pb import api_v1_pb2 as api
@@ -24,7 +24,7 @@ def stopped_caller(port: int, path: str, request: bytes | None) -> socket.socket
     """Opens a call and then reads nothing, like a program that is stopped. Its kernel still acknowledges."""
     caller = socket.create_connection(("127.0.0.1", port))
     sent = PREFACE + frames.frame(frames.SETTINGS, 0, 0, b"") + frames.frame(frames.SETTINGS, ACK, 0, b"")
-    sent += frames.frame(frames.HEADERS, END_HEADERS, 1, request_block(path, "master", b"http", "test"))
+    sent += frames.frame(frames.HEADERS, END_HEADERS, 1, fixed_request_block(path, "master", b"http", "test"))
     if request is not None:
         sent += frames.frame(frames.DATA, END_STREAM, 1, b"\0" + len(request).to_bytes(4) + request)
     caller.sendall(sent)
@@ -38,7 +38,7 @@ def is_connected(caller: socket.socket) -> bool:
 
 @pytest.mark.parametrize("engine", [HTTP2, GRPCIO])
 async def test_only_agents_and_dead_machines_are_disconnected(engine, monkeypatch):
-    monkeypatch.setenv(ENGINE, engine)
+    monkeypatch.setenv(ENGINE_VARIABLE, engine)
     # A user's timeout is the shorter one here, so that it has passed by the time the agent is disconnected.
     for_users = USER_KEEPALIVE._replace(interval_ms=50, timeout_ms=100)
     for_agents = SESSION_KEEPALIVE._replace(interval_ms=100, timeout_ms=600)
@@ -67,7 +67,7 @@ async def test_an_agent_is_found_sooner_than_a_user_would_be_pinged(monkeypatch)
         "orchestra.api.grpc.server.USER_KEEPALIVE", USER_KEEPALIVE._replace(interval_ms=3_600_000)
     )
     for engine in (HTTP2, GRPCIO):
-        monkeypatch.setenv(ENGINE, engine)
+        monkeypatch.setenv(ENGINE_VARIABLE, engine)
         async with serving(keepalive=SESSION_KEEPALIVE._replace(interval_ms=50, timeout_ms=100)) as master:
             with stopped_caller(master.port, "/orchestra.agent.v1.Agents/Session", None) as agent:
                 await until(lambda agent=agent: not is_connected(agent))

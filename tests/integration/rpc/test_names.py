@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.sockets import bind
 from orchestra.aio.rpc.server import RpcServer
@@ -14,7 +14,7 @@ from orchestra.aio.rpc.server import RpcServer
 
 @pytest.mark.parametrize("engine", [GRPCIO, HTTP2])
 async def test_host_names_are_resolved_by_the_system(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(ENGINE, engine)
+    monkeypatch.setenv(ENGINE_VARIABLE, engine)
     server = RpcServer()
     port = await server.start("127.0.0.1:0")
     # Only the system's resolver accepts this form of 127.0.0.1; gRPC's own would query a name server.

@@ -14,7 +14,7 @@ from google.rpc import error_details_pb2
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Channel
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.grpcio.errors import plain_cause
 from orchestra.aio.rpc.limits import REQUEST_BYTES_MAX
 from orchestra.aio.rpc.server import ListenError, RpcServer
@@ -48,7 +48,7 @@ VIOLATIONS = (
 
 @pytest.fixture(autouse=True, params=[GRPCIO, HTTP2])
 def engine(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(ENGINE, request.param)
+    monkeypatch.setenv(ENGINE_VARIABLE, request.param)
 
 
 class StoreTrouble(OrchestraError):

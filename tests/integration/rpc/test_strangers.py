@@ -12,7 +12,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Connection
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc import heads
 from orchestra.aio.http2.grpc.status import Code
@@ -23,7 +23,7 @@ from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
 
 PATH = "/t.T/Call"
-HEAD = heads.request_block(PATH, "h", b"http", "stranger")
+HEAD = heads.fixed_request_block(PATH, "h", b"http", "stranger")
 
 
 async def echo(request: bytes, context: Any) -> bytes:
@@ -48,7 +48,7 @@ class Stranger:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
-        self.end = Connection(client=True)
+        self.end = Http2Connection(client=True)
         self._events: list[Any] = []
         self.send(self.end.sender.take_output())
 
@@ -146,7 +146,7 @@ async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
 
 
 async def test_a_burst_of_requests_is_served_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("orchestra.aio.rpc.http2.link.TURN_SECONDS", 0)
+    monkeypatch.setattr("orchestra.aio.rpc.http2.link._READ_BUDGET_SECONDS", 0)
     async with serving() as (_, port), connected(port) as stranger:
         sender = stranger.end.sender
         for _ in range(2000):
@@ -244,7 +244,7 @@ async def test_only_a_program_keeps_its_call_while_it_blocks_its_event_loop(
 async def test_a_channel_that_is_dropped_disconnects() -> None:
     async with serving() as (_, port):
         channel = Http2Channel(f"127.0.0.1:{port}")
-        link = await channel.link()
+        link = await channel.get_connection()
         del channel
         gc.collect()
         await asyncio.sleep(0)

@@ -16,7 +16,7 @@ import uvloop
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Method, Tls
-from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.http2 import accepting
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
@@ -108,7 +108,7 @@ async def test_clients_that_a_server_refuses_learn_why_and_so_does_its_log(
         assert await called(port, Tls(certificates.authority, *certificates.client))
         for _ in range(2):
             assert "certificate required" in await refusal(port, Tls(certificates.authority))
-            assert await refusal(port, None) == causes.HUNG_UP
+            assert await refusal(port, None) == causes.CLOSED_IMMEDIATELY
     async with serving(None) as (_, port):
         assert await refusal(port, Tls(certificates.authority)) == causes.NO_TLS
     # Each cause once: strangers must not fill the disk.
@@ -129,8 +129,8 @@ async def test_clients_refuse_servers_whose_certificate_does_not_prove_their_nam
         server.renew_tls(certificates.serving(certificates.expired, requires_client=False))
         assert await refusal(port, trusting) == "its certificate has expired"
         server.renew_tls(certificates.serving(certificates.elsewhere, requires_client=False))
-        assert await refusal(port, trusting) == causes.ANOTHER_ADDRESS
-        assert await refusal(port, trusting, "localhost") == causes.ANOTHER_ADDRESS
+        assert await refusal(port, trusting) == causes.WRONG_HOSTNAME
+        assert await refusal(port, trusting, "localhost") == causes.WRONG_HOSTNAME
 
 
 async def test_new_certificates_leave_open_connections_alone(certificates: Certificates) -> None:
@@ -195,14 +195,14 @@ async def test_a_handshake_ends_in_time(
 async def test_a_hello_that_waits_for_its_turn_is_not_late(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    take_turn = accepting.Acceptor._take_turn
+    take_turn = accepting.Acceptor._run_handshakes
 
     def overdue_turn(acceptor: accepting.Acceptor) -> None:
-        for arrival in tuple(acceptor.waiting):
-            arrival._time_is_up()
+        for arrival in tuple(acceptor.new_handshakes):
+            arrival._on_timeout()
         take_turn(acceptor)
 
-    monkeypatch.setattr(accepting.Acceptor, "_take_turn", overdue_turn)
+    monkeypatch.setattr(accepting.Acceptor, "_run_handshakes", overdue_turn)
     async with serving(certificates.serving(requires_client=False)) as (_, port):
         assert await called(port, Tls(certificates.authority))
 
@@ -254,7 +254,7 @@ async def test_a_channel_with_tls_calls_grpcio(certificates: Certificates) -> No
         for pair in ((), certificates.strange_client):
             missed = await refusal(port, Tls(certificates.authority, *pair))
             assert "perhaps it requires a client certificate" in missed
-        assert await refusal(port, None) == causes.HUNG_UP
+        assert await refusal(port, None) == causes.CLOSED_IMMEDIATELY
     finally:
         await server.stop(None)
 
@@ -291,7 +291,7 @@ async def test_a_client_may_renew_its_keys_but_not_without_end(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # An answer has 27 bytes.
-    monkeypatch.setattr("orchestra.aio.rpc.http2.tls._UNASKED_BYTES_MAX", 30)
+    monkeypatch.setattr("orchestra.aio.rpc.http2.tls._CONTROL_OUTPUT_BYTES_MAX", 30)
     pipe = asyncio.subprocess.PIPE
     tls, patient = certificates.serving(requires_client=False), Keepalive(3_600_000, 1, without_calls=False)
     async with serving(tls, keepalive=patient) as (_, port), asyncio.timeout(60):
@@ -328,14 +328,14 @@ async def test_an_rpc_server_serves_tls_or_refuses_to_start(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = RpcServer(tls=certificates.serving(requires_client=False))
-    monkeypatch.setenv(ENGINE, GRPCIO)
+    monkeypatch.setenv(ENGINE_VARIABLE, GRPCIO)
     with pytest.raises(UsageError, match="only the engine http2 serves TLS"):
         await server.start("127.0.0.1:0")
-    monkeypatch.setenv(ENGINE, HTTP2)
+    monkeypatch.setenv(ENGINE_VARIABLE, HTTP2)
     port = await server.start("127.0.0.1:0")
     async with Http2Channel(f"127.0.0.1:{port}", tls=Tls(certificates.authority)) as channel:
         assert await channel.unary_unary("/grpc.health.v1.Health/Check")(b"") == b"\x08\x01"
-    assert await refusal(port, None) == causes.HUNG_UP
+    assert await refusal(port, None) == causes.CLOSED_IMMEDIATELY
     await server.stop(0)
 
 
@@ -343,8 +343,8 @@ async def test_an_rpc_server_serves_tls_or_refuses_to_start(
 def test_a_crowded_server_takes_a_herd_and_carries_large_messages(
     certificates: Certificates, new_loop: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(accepting, "_ROOMY_CONNECTIONS", -1)
-    monkeypatch.setattr(accepting, "_TURN_SECONDS", 0)
+    monkeypatch.setattr(accepting, "_LARGE_BUFFER_CONNECTIONS_MAX", -1)
+    monkeypatch.setattr(accepting, "_HANDSHAKE_BUDGET_SECONDS", 0)
     patient, message = Keepalive(60_000, 60_000, False, 60_000), bytes(range(251)) * 500
 
     async def echoed(port: int) -> Any:

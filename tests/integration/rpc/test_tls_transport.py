@@ -53,7 +53,7 @@ class End:
     def __init__(self, context: Any, name: str | None = None) -> None:
         self.user, self.wire = User(), Wire()
         self.settled: list[str] = []
-        self.tls = TlsTransport(self.user, context, server_name=name, settled=self.settled.append)
+        self.tls = TlsTransport(self.user, context, server_name=name, on_handshake_done=self.settled.append)
 
     def deliver(self, other: "End", cut: Callable[[int], int]) -> bool:
         """Delivers what this end has written, in pieces. Returns whether there was anything."""

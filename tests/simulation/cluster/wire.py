@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from orchestra.aio.rpc.contract import EOF, Call, CallError, Code, Context, Metadata, Origin
+from orchestra.aio.rpc.contract import EOF, Call, CallError, Code, Context, Metadata, RequestOrigin
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
@@ -103,8 +103,8 @@ class _Context:
         self._metadata = metadata
         self._down = down
 
-    def origin(self) -> Origin:
-        return Origin()
+    def origin(self) -> RequestOrigin:
+        return RequestOrigin()
 
     async def write(self, message: wire.MasterMessage | bytes) -> None:
         self._down.put(message if isinstance(message, bytes) else message.SerializeToString())
@@ -122,7 +122,7 @@ class Connection:
         self.node, self.agent, self.master = node, agent, master.name
         self.server, self.gate = master.process, master.agents
         self.is_broken = False
-        self.keep_alive(SESSION_KEEPALIVE)
+        self.set_keepalive(SESSION_KEEPALIVE)
         self._network, self._channel = network, self
         self.link = network.open(self)
 
@@ -130,7 +130,7 @@ class Connection:
     def is_connected(self) -> bool:
         return not self.is_broken and self.server.alive
 
-    def keep_alive(self, keepalive: Keepalive) -> None:
+    def set_keepalive(self, keepalive: Keepalive) -> None:
         self.silence_seconds = (keepalive.interval_ms + keepalive.timeout_ms) / 1000
 
     def Session(self, metadata: Any = None) -> "Link":

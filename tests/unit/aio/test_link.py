@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from orchestra.aio.http2.connection import Event
-from orchestra.aio.http2.limits import Limits
-from orchestra.aio.rpc.http2.link import Link
+from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.rpc.http2.link import BaseConnection
 from orchestra.aio.rpc.limits import Keepalive
 from tests.virtual_loop import run
 
@@ -34,14 +34,14 @@ class Wire(asyncio.Transport):
         self.is_cut = True
 
 
-class Peer(Link):
+class Peer(BaseConnection):
     def __init__(self, *, client: bool, keepalive: Keepalive) -> None:
-        super().__init__(client=client, limits=Limits(), keepalive=keepalive)
+        super().__init__(client=client, limits=Http2Limits(), keepalive=keepalive)
         self.ended: tuple[float, str] | None = None
 
     def handle(self, event: Event) -> None: ...
 
-    def lost(self, why: str) -> None:
+    def on_disconnected(self, why: str) -> None:
         self.ended = (self.loop.time(), why)
 
 

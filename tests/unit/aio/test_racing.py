@@ -41,7 +41,7 @@ class Ways:
 
         return attempt
 
-    def refuses(self, name: str, error: Exception) -> Callable[[], Coroutine[Any, Any, str]]:
+    def refuses_new_streams(self, name: str, error: Exception) -> Callable[[], Coroutine[Any, Any, str]]:
         async def attempt() -> str:
             self.begun.append(name)
             raise error
@@ -62,7 +62,7 @@ async def test_a_silent_attempt_does_not_delay_the_next() -> None:
 
 async def test_a_failed_attempt_starts_the_next_at_once() -> None:
     ways = Ways()
-    attempts = [ways.refuses("off", ConnectionRefusedError()), ways.answers("on")]
+    attempts = [ways.refuses_new_streams("off", ConnectionRefusedError()), ways.answers("on")]
     async with asyncio.timeout(SECONDS):
         assert await first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=10 * SECONDS) == (
             1,
@@ -73,7 +73,7 @@ async def test_a_failed_attempt_starts_the_next_at_once() -> None:
 async def test_a_slow_attempt_wins_if_the_others_fail() -> None:
     ways = Ways()
     asyncio.get_running_loop().call_later(0.05, ways.late.set)
-    attempts = [ways.silent("slow"), ways.refuses("off", ConnectionRefusedError())]
+    attempts = [ways.silent("slow"), ways.refuses_new_streams("off", ConnectionRefusedError())]
     async with asyncio.timeout(SECONDS):
         assert await first_to_succeed(attempts, FAILURES, ways.discard, stagger_seconds=0.001) == (0, "slow")
 
@@ -91,13 +91,13 @@ async def test_a_late_success_is_discarded() -> None:
 
 async def test_if_all_attempts_fail_the_last_error_is_raised() -> None:
     ways = Ways()
-    attempts = [ways.refuses(name, ConnectionRefusedError(name)) for name in ("one", "two")]
+    attempts = [ways.refuses_new_streams(name, ConnectionRefusedError(name)) for name in ("one", "two")]
     with pytest.raises(ConnectionRefusedError, match="two"):
         await first_to_succeed(attempts, FAILURES, ways.discard)
 
 
 async def test_an_unexpected_error_is_raised_at_once() -> None:
     ways = Ways()
-    attempts = [ways.refuses("broken", KeyError("oops")), ways.answers("on")]
+    attempts = [ways.refuses_new_streams("broken", KeyError("oops")), ways.answers("on")]
     with pytest.raises(KeyError, match="oops"):
         await first_to_succeed(attempts, FAILURES, ways.discard)

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestra.aio.rpc.limits import STOCK_RESPONSE_BYTES_MAX
+from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.objects import OWN_WATCH_BYTES_MAX, _WatchEncoder
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
@@ -19,7 +19,7 @@ KINDS = [api.ServedKind(kind=name) for name in "ABCDE"]
 def test_a_page_ends_before_it_is_too_large():
     large = [api.ServedKind(kind=name * 1_500_000) for name in "ABC"]
     first, token = page_of(large, api.KindsRequest(limit=10))
-    assert api.KindsResponse(kinds=first, continue_token=token).ByteSize() < STOCK_RESPONSE_BYTES_MAX
+    assert api.KindsResponse(kinds=first, continue_token=token).ByteSize() < GRPC_DEFAULT_RESPONSE_BYTES_MAX
     assert page_of(large, api.KindsRequest(limit=10, continue_token=token)) == (large[2:], "")
     assert page_of(large, api.KindsRequest()) == (large, "")
 
@@ -42,7 +42,7 @@ async def test_a_watch_splits_a_revision_that_is_too_large_for_one_response():
     batch = SimpleNamespace(events=[event] * 5, revision=7, initial_end=False)
     entry = wire.entry(SECRET, "DELETED", core.Secret(data={"blob": bytes(1_000_000)}).SerializeToString())
     responses = list(_WatchEncoder(False, False, PAGE_BYTES_MAX).responses(batch, [entry] * 5))
-    assert max(map(len, responses)) < STOCK_RESPONSE_BYTES_MAX
+    assert max(map(len, responses)) < GRPC_DEFAULT_RESPONSE_BYTES_MAX
     decoded = map(api.WatchResponse.FromString, responses)
     assert [(len(each.events), each.resource_version) for each in decoded] == [(4, ""), (1, "7")]
     assert len(list(_WatchEncoder(False, False, OWN_WATCH_BYTES_MAX).responses(batch, [entry] * 5))) == 1

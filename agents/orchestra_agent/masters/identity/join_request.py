@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
+from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.base.addresses import CLUSTER_NAME
@@ -51,10 +51,10 @@ def _join(order: JoinOrder) -> None:
         answer, _ = channel.unary(_JOIN, request.SerializeToString(), tuple(metadata))
     finally:
         # After the call, whatever its answer: the master has accepted the connection by then.
-        owner = other_end(*channel.ends) if order.only_own_master else None
+        owner = other_end(*channel.socket_addresses) if order.only_own_master else None
         channel.close()
         if order.only_own_master and (owner is None or not owner.inode or owner.uid not in (0, os.geteuid())):
-            raise Unanswered("another user's program, or none, answers there")
+            raise BlockingCallError("another user's program, or none, answers there")
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(State(order.name, order.joined_by, masters=order.master), pb.Certificate.FromString(answer))
@@ -66,7 +66,7 @@ def main() -> Outcome:
     tag_as_relay(False)
     try:
         _join(JoinOrder(*json.load(sys.stdin)))
-    except Unanswered as error:
+    except BlockingCallError as error:
         advice = causes.advice(str(error))
         print(advice or error)
         return Outcome.REFUSED if advice else _OUTCOMES.get(error.code, Outcome.LATER)

@@ -40,7 +40,7 @@ _LOOK_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
 Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
-# Returns when the master behind a stub has fallen silent: see Channel.doubted.
+# Returns when the master behind a stub has fallen silent: see Channel.wait_until_unresponsive.
 Doubted: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 
@@ -63,7 +63,7 @@ class Way:
         """Sets the connection's keep-alive."""
         if keepalive != self.keepalive:
             self.keepalive = keepalive
-            channel_of(self.stub).keep_alive(keepalive)
+            channel_of(self.stub).set_keepalive(keepalive)
 
     def end_calls(self) -> None:
         """Ends the calls, and leaves the connection open."""

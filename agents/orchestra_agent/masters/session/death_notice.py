@@ -6,7 +6,7 @@ The spawner has no gRPC, so the agent encodes the call in advance: all the bytes
 from collections.abc import Callable, Iterable, Sequence
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc.heads import request_block, request_block_rest
+from orchestra.aio.http2.grpc.heads import fixed_request_block, per_call_request_block
 from orchestra.aio.http2.grpc.messages import framed
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -19,7 +19,9 @@ def encode_call(
     authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
 ) -> bytes:
     """All bytes that a client sends for one unary gRPC call on a new connection."""
-    block = request_block(method, authority, b"http", "orchestra") + request_block_rest(None, tuple(metadata))
+    block = fixed_request_block(method, authority, b"http", "orchestra") + per_call_request_block(
+        None, tuple(metadata)
+    )
     return b"".join(
         (
             frames.PREFACE,

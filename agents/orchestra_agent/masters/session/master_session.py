@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.aio.rpc.metadata import HELD, LOST_MASTER, WANTS_RELAY
+from orchestra.aio.rpc.metadata import LOST_MASTER, RELAY_VIA_FOLLOWER, WANTS_RELAY
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import BROKEN, Dial, Doubted, Way, Ways
@@ -218,7 +218,7 @@ class MasterSession:
 
     def _metadata(self) -> tuple[tuple[str, str], ...] | None:
         if self._masters.is_large:
-            return ((HELD, "true"),)
+            return ((RELAY_VIA_FOLLOWER, "true"),)
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
         return ((LOST_MASTER, self._masters.lost), *relay) if self._masters.lost else None
 

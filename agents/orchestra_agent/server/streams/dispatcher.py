@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import CallError
-from orchestra.aio.rpc.metadata import RELAY
+from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
@@ -76,7 +76,7 @@ class StreamServer:
 
     async def _answer(self, id_: str, order: wire.MasterMessage, stub: Any) -> None:
         is_log = order.HasField("open_log")
-        grpc_call: Any = (stub.PushLog if is_log else stub.PushStream)(metadata=((RELAY, id_),))
+        grpc_call: Any = (stub.PushLog if is_log else stub.PushStream)(metadata=((OPEN_STREAM_ID, id_),))
         task = asyncio.current_task()
 
         # Without this a task that waits for a quiet container would not notice that the master is gone.

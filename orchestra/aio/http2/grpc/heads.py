@@ -1,4 +1,8 @@
-"""What begins and ends a call: the fields of its request and response, and the trailers with its status."""
+"""Encodes and parses the HTTP/2 header blocks of a gRPC call: request headers, response headers and trailers.
+
+Orchestra's gRPC client and server use it. A "block" is an HPACK-encoded list of fields. Our encoder has no
+state, so encoded blocks can be cached and concatenated. A received `HeaderBlock` caches its parsed form.
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -7,62 +11,64 @@ from orchestra.aio.http2.errors import ErrorCode, StreamFailure
 from orchestra.aio.http2.grpc.metadata import Metadata, from_fields, to_fields
 from orchestra.aio.http2.grpc.status import BY_HTTP_STATUS, Code, decode_message, encode_message
 from orchestra.aio.http2.grpc.timeouts import decode_timeout, encode_timeout
-from orchestra.aio.http2.hpack import Fields, encode
-from orchestra.aio.http2.semantics import Field, Request, check_request, response_fields, trailer_fields
+from orchestra.aio.http2.hpack import HeaderBlock, encode
+from orchestra.aio.http2.semantics import Field, RequestFields, check_request, response_fields, trailer_fields
 
-_CONTENT: Final = (b"content-type", b"application/grpc")
+_CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
 _ENCODINGS: Final = (b"gzip", b"deflate")
-_ACCEPTED: Final = (b"grpc-accept-encoding", b"identity,deflate,gzip")
+_ACCEPT_ENCODING: Final = (b"grpc-accept-encoding", b"identity,deflate,gzip")
 
 
-class Refusal(NamedTuple):
-    """The answer to a request that is no gRPC call. block: its header block."""
+class HttpRejection(NamedTuple):
+    """The HTTP error for a request that is not a gRPC call: its encoded header block and its body."""
 
     block: bytes
     body: bytes
 
 
-def _refusal(status: bytes, *fields: Field) -> Refusal:
+def _build_rejection(status: bytes, *fields: Field) -> HttpRejection:
     body = b"This server speaks gRPC: it takes POST requests of type application/grpc.\n"
     length = b"%d" % len(body)
     fields = (*fields, (b"content-type", b"text/plain"), (b"content-length", length))
-    return Refusal(encode(((b":status", status), *fields)), body)
+    return HttpRejection(encode(((b":status", status), *fields)), body)
 
 
-# Source: RFC 9110 §15.5.6, §15.5.16, and gRPC over HTTP/2 for the content type.
-_NO_POST: Final = _refusal(b"405", (b"allow", b"POST"))
-_NO_GRPC: Final = _refusal(b"415")
+# The statuses come from RFC 9110 §15.5.6 and §15.5.16, and from gRPC's protocol specification.
+_METHOD_NOT_ALLOWED: Final = _build_rejection(b"405", (b"allow", b"POST"))
+_UNSUPPORTED_MEDIA_TYPE: Final = _build_rejection(b"415")
 
-RESPONSE: Final = encode(((b":status", b"200"), _CONTENT))
-OK: Final = encode(((b"grpc-status", b"0"),))
+DEFAULT_RESPONSE_BLOCK: Final = encode(((b":status", b"200"), _CONTENT_TYPE))
+OK_TRAILERS_BLOCK: Final = encode(((b"grpc-status", b"0"),))
 
 
-class RequestHead:
-    """What a caller sends first.
-
-    path: /package.Service/Method. timeout_seconds: None without a deadline. refusal: None for a gRPC call.
-    """
+class RequestHeaders:
+    """The parsed headers of a request, which is a gRPC call unless `rejection` is set."""
 
     __slots__ = (
-        "_fields", "_headers", "_metadata", "_pseudo", "accepts_gzip", "encoding", "is_readable", "path",
-        "refusal", "timeout_seconds",
+        "_fields", "_headers", "_metadata", "_pseudo", "accepts_gzip", "encoding", "has_supported_encoding",
+        "path", "rejection", "timeout_seconds",
     )  # fmt: skip
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: RequestFields) -> None:
         """Parses the headers of a request. Raises: StreamFailure for a malformed deadline."""
         pseudo, self._fields, _ = request
         self._pseudo = pseudo
         self._metadata: Metadata | None = None
         self._headers: Sequence[tuple[str, str]] | None = None
+        # For a gRPC call, "/package.Service/Method".
         self.path = pseudo.get(b":path", b"").decode("latin-1")
+        # None if the caller has set no deadline.
         self.timeout_seconds: float | None = None
+        # The compression of the request messages.
         self.encoding = b"identity"
         self.accepts_gzip = False
-        self.refusal: Refusal | None = _NO_GRPC
+        # None for a gRPC call. For any other request, the response of a server that serves only gRPC.
+        self.rejection: HttpRejection | None = _UNSUPPORTED_MEDIA_TYPE
         for name, value in self._fields:
             if name == b"content-type":
+                # Variants such as "application/grpc+proto" count, but "application/grpc-web" does not.
                 if value.startswith(b"application/grpc") and value[16:17] in (b"", b"+", b";"):
-                    self.refusal = None
+                    self.rejection = None
             elif name == b"grpc-timeout":
                 try:
                     self.timeout_seconds = decode_timeout(value)
@@ -72,26 +78,29 @@ class RequestHead:
                 self.encoding = value
             elif name == b"grpc-accept-encoding":
                 self.accepts_gzip = b"gzip" in value
-        # Whether this end knows the encoding of the messages.
-        self.is_readable = self.encoding == b"identity" or self.encoding in _ENCODINGS
+        self.has_supported_encoding = self.encoding == b"identity" or self.encoding in _ENCODINGS
         if pseudo[b":method"] != b"POST":
-            self.refusal = _NO_POST if pseudo[b":method"] != b"HEAD" else _NO_POST._replace(body=b"")
+            self.rejection = (
+                _METHOD_NOT_ALLOWED
+                if pseudo[b":method"] != b"HEAD"
+                else _METHOD_NOT_ALLOWED._replace(body=b"")
+            )
 
     @property
     def metadata(self) -> Metadata:
-        """What the caller sent with the call."""
+        """The gRPC metadata that the caller sent with the call."""
         if self._metadata is None:
             self._metadata = from_fields(self._fields)
         return self._metadata
 
     @property
     def method(self) -> str:
-        """The HTTP method, for a request that is no gRPC call."""
+        """The HTTP method, for a request that is not a gRPC call."""
         return self._pseudo[b":method"].decode("latin-1")
 
     @property
     def headers(self) -> Sequence[tuple[str, str]]:
-        """The fields as text, with the authority as `host`, for a request that is no gRPC call."""
+        """The fields as text, with `:authority` renamed to `host`, for a request that is not a gRPC call."""
         if self._headers is None:
             fields = self._fields
             if b":authority" in self._pseudo:
@@ -104,20 +113,20 @@ class RequestHead:
 
     @property
     def is_compressible(self) -> bool:
-        """Whether messages may be compressed."""
+        """Whether the caller has named a supported compression, so that its messages may be compressed."""
         return self.encoding in _ENCODINGS
 
 
-def request_head(block: Fields) -> RequestHead:
-    """The head that a block means. Raises: StreamFailure."""
-    head = block.meaning
-    if type(head) is not RequestHead:
-        head = block.meaning = RequestHead(block.request or check_request(block.fields))
-    return head
+def parse_request_headers(block: HeaderBlock) -> RequestHeaders:
+    """Parses a block as request headers, or returns its cached result. Raises: StreamFailure."""
+    headers = block.parsed
+    if type(headers) is not RequestHeaders:
+        headers = block.parsed = RequestHeaders(block.request or check_request(block.fields))
+    return headers
 
 
-def request_block(path: str, authority: str, scheme: bytes, user_agent: str) -> bytes:
-    """The part of a request's block that is the same for every call of a method."""
+def fixed_request_block(path: str, authority: str, scheme: bytes, user_agent: str) -> bytes:
+    """Encodes the request headers that are the same for every call of a method."""
     return encode(
         (
             (b":method", b"POST"),
@@ -125,15 +134,15 @@ def request_block(path: str, authority: str, scheme: bytes, user_agent: str) -> 
             (b":path", path.encode()),
             (b":authority", authority.encode()),
             (b"te", b"trailers"),
-            _CONTENT,
+            _CONTENT_TYPE,
             (b"user-agent", user_agent.encode()),
-            _ACCEPTED,
+            _ACCEPT_ENCODING,
         )
     )
 
 
-def request_block_rest(timeout_seconds: float | None, metadata: Metadata) -> bytes:
-    """The part that is a call's own. Raises: ValueError for metadata that HTTP cannot carry."""
+def per_call_request_block(timeout_seconds: float | None, metadata: Metadata) -> bytes:
+    """Encodes the request headers that differ between calls. Raises: ValueError for invalid metadata."""
     fields = to_fields(metadata)
     if timeout_seconds is not None:
         fields.insert(0, (b"grpc-timeout", encode_timeout(timeout_seconds)))
@@ -141,18 +150,18 @@ def request_block_rest(timeout_seconds: float | None, metadata: Metadata) -> byt
 
 
 def response_block(metadata: Metadata) -> bytes:
-    """The fields before the first message."""
-    return RESPONSE + encode(to_fields(metadata)) if metadata else RESPONSE
+    """Encodes the response headers, which precede the first message."""
+    return DEFAULT_RESPONSE_BLOCK + encode(to_fields(metadata)) if metadata else DEFAULT_RESPONSE_BLOCK
 
 
 def trailers_block(code: Code, details: str, metadata: Metadata) -> bytes:
-    """The fields after the last message."""
+    """Encodes the trailers, which follow the last message and carry the status."""
     if code is Code.OK and not details and not metadata:
-        return OK
+        return OK_TRAILERS_BLOCK
     try:
         others = to_fields(metadata)
     except ValueError as error:
-        # The call has to end all the same.
+        # The call must end with some status, so report the invalid metadata as an error.
         code = Code.INTERNAL
         details = f"metadata that HTTP cannot carry: {error}"
         others = []
@@ -162,8 +171,8 @@ def trailers_block(code: Code, details: str, metadata: Metadata) -> bytes:
     return encode((*fields, *others))
 
 
-class ResponseHead:
-    """What a server sends first. code: the status that stands for an HTTP error; None for a gRPC response."""
+class ResponseHeaders:
+    """The parsed headers of a response."""
 
     __slots__ = ("code", "details", "encoding", "metadata", "others")
 
@@ -172,6 +181,7 @@ class ResponseHead:
         status, self.others = response_fields(fields)
         self.metadata = from_fields(self.others)
         self.encoding = next((value for name, value in self.others if name == b"grpc-encoding"), b"identity")
+        # None for a gRPC response. For any other response, the gRPC status and the message to report for it.
         self.code: Code | None = None
         self.details = ""
         content = next((value for name, value in self.others if name == b"content-type"), b"")
@@ -183,21 +193,24 @@ class ResponseHead:
             self.details = f"the server does not speak gRPC: it sent {content.decode('latin-1') or 'no type'}"
 
 
-def response_head(block: Fields) -> ResponseHead:
-    """The head that a block means. Raises: StreamFailure."""
-    head = block.meaning
-    if type(head) is not ResponseHead:
-        head = block.meaning = ResponseHead(block.fields)
-    return head
+def parse_response_headers(block: HeaderBlock) -> ResponseHeaders:
+    """Parses a block as response headers, or returns its cached result. Raises: StreamFailure."""
+    headers = block.parsed
+    if type(headers) is not ResponseHeaders:
+        headers = block.parsed = ResponseHeaders(block.fields)
+    return headers
 
 
 class Trailers:
-    """How a call ended. has_status: they say so themselves, and no HTTP status is asked."""
+    """The parsed trailers of a response, which carry the call's status."""
 
     __slots__ = ("code", "details", "has_status", "metadata")
 
     def __init__(self, fields: Sequence[Field], *, first: bool = False) -> None:
-        """Parses trailers. `first` says that no headers came before them. Raises: StreamFailure."""
+        """Parses trailers.
+
+        `first` means gRPC's Trailers-Only response, without headers. Raises: StreamFailure.
+        """
         others = response_fields(fields)[1] if first else trailer_fields(fields)
         values = dict(others)
         number = values.get(b"grpc-status", b"")
@@ -207,14 +220,15 @@ class Trailers:
             self.code = Code(int(number)) if number else Code.UNKNOWN
         except ValueError:
             self.code = Code.UNKNOWN
+        # Whether the server has sent `grpc-status`. Without it, the caller may fall back on the HTTP status.
         self.has_status = bool(number)
         if not number:
             self.details = "the server ended the call without a status"
 
 
-def trailers(block: Fields) -> Trailers:
-    """The status that a block behind the messages means. Raises: StreamFailure."""
-    found = block.meaning
+def parse_trailers(block: HeaderBlock) -> Trailers:
+    """Parses a block as trailers, or returns its cached result. Raises: StreamFailure."""
+    found = block.parsed
     if type(found) is not Trailers:
-        found = block.meaning = Trailers(block.fields)
+        found = block.parsed = Trailers(block.fields)
     return found

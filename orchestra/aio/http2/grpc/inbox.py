@@ -1,4 +1,9 @@
-"""The messages of one direction of a call, from the data that arrives to the reader who takes them."""
+"""Reassembles gRPC messages from the DATA frames of an HTTP/2 stream, and buffers them until they are read.
+
+Orchestra's gRPC client and server use it. It applies back-pressure: while too many messages are unread, it
+does not reopen the stream's flow-control window. It also counts the buffered bytes against the server's
+memory budget.
+"""
 
 from collections import deque
 from typing import Final
@@ -12,20 +17,24 @@ from orchestra.aio.http2.grpc.messages import (
 )
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.sending import Sender
-from orchestra.aio.http2.stream import Stream
+from orchestra.aio.http2.stream import Http2Stream
 
-# Unread bytes beyond which the sender's window stays shut.
+# While more bytes than this are unread, the stream's window is not reopened.
 UNREAD_BYTES_MAX: Final = 1 << 18
 # More messages than any stream has.
-_MANY: Final = 1 << 62
-# What an unread message costs beside its bytes: a stream of empty ones is bounded too.
+_UNLIMITED: Final = 1 << 62
+# What each unread message counts in addition to its bytes, so that a stream of empty messages is bounded too.
 _MESSAGE_OVERHEAD_BYTES: Final = 64
-# Calls that keep less are not counted one by one: together they are small.
+# A call that buffers no more than this is not counted against the memory budget. Even many such calls are
+# small.
 _UNCOUNTED_BYTES: Final = 4096
 
 
-def only_message(data: bytes, bytes_max: int) -> bytes | None:
-    """The message of a small request that is one piece of data, as most are; None if it needs an Inbox."""
+def single_small_message(data: bytes, bytes_max: int) -> bytes | None:
+    """Returns the message if `data` is exactly one small, uncompressed message, and otherwise None.
+
+    Most requests are like that, and so need no MessageBuffer.
+    """
     if PREFIX_BYTES <= len(data) <= _UNCOUNTED_BYTES:
         flag, length = PREFIX.unpack_from(data)
         if not flag and length == len(data) - PREFIX_BYTES <= bytes_max:
@@ -33,33 +42,35 @@ def only_message(data: bytes, bytes_max: int) -> bytes | None:
     return None
 
 
-class _Packed(bytes):
-    """A message that is compressed until somebody reads it: it may become a thousand times as large."""
+class _Compressed(bytes):
+    """A message that stays compressed until it is read, because it may become a thousand times as large."""
 
 
-class Inbox:
-    """Cuts a stream's data into messages and keeps them until they are read.
+class MessageBuffer:
+    """Splits a stream's data into messages, and buffers them until they are read.
 
-    single: the call has one message in this direction. compressible: the sender has named an encoding.
-    Bound: one message of bytes_max, and UNREAD_BYTES_MAX with the stream's window.
+    bytes_max: the size limit of one message.
+    single: the call has exactly one message in this direction.
+    compressible: the peer may send compressed messages.
+    It holds at most one incomplete message, UNREAD_BYTES_MAX, and one flow-control window of data.
     """
 
     __slots__ = (
         "_bytes_max",
         "_compressible",
-        "_held",
-        "_left",
         "_messages",
-        "_need",
-        "_part",
+        "_messages_left",
+        "_needed_bytes",
+        "_partial_message",
         "_sender",
         "_single",
         "_stream",
-        "_unread",
+        "_unread_bytes",
+        "_withheld_bytes",
     )  # fmt: skip
 
     def __init__(
-        self, sender: Sender, stream: Stream, bytes_max: int, *, single: bool, compressible: bool
+        self, sender: Sender, stream: Http2Stream, bytes_max: int, *, single: bool, compressible: bool
     ) -> None:
         self._sender = sender
         self._stream = stream
@@ -68,31 +79,33 @@ class Inbox:
         self._compressible = compressible
         self._messages: deque[bytes] = deque()
         # How many messages may still come.
-        self._left = 1 if single else _MANY
-        # The beginning of the next message, and the size that it needs to have.
-        self._part: bytes | bytearray = b""
-        self._need = PREFIX_BYTES
-        self._unread = 0
-        # Data that the sender's window has not got back.
-        self._held = 0
+        self._messages_left = 1 if single else _UNLIMITED
+        # The beginning of an incomplete message, including its prefix.
+        self._partial_message: bytes | bytearray = b""
+        # The size that completes that message, or only its prefix while its length is unknown.
+        self._needed_bytes = PREFIX_BYTES
+        # The size of the complete messages that still count as buffered, including their overhead.
+        self._unread_bytes = 0
+        # Received bytes that have not been returned to the peer's window, because too much is unread.
+        self._withheld_bytes = 0
 
     def __len__(self) -> int:
         return len(self._messages)
 
     def receive(self, data: bytes) -> None:
-        """Takes the stream's next bytes. Raises: BadMessage."""
+        """Adds the stream's next bytes. Raises: BadMessage."""
         size = len(data)
-        if self._part:
-            if len(self._part) + size < self._need:
-                self._part += data
-                self._account(size)
+        if self._partial_message:
+            if len(self._partial_message) + size < self._needed_bytes:
+                self._partial_message += data
+                self._update_flow_control(size)
                 return
             data = self._complete(data)
         at = 0
         end = len(data)
         while end - at >= PREFIX_BYTES:
             flag, length = PREFIX.unpack_from(data, at)
-            if flag or length > self._bytes_max or not self._left:
+            if flag or length > self._bytes_max or not self._messages_left:
                 self._check(flag, length)
             start = at + PREFIX_BYTES
             stop = start + length
@@ -101,70 +114,78 @@ class Inbox:
             self._add(flag, data[start:stop])
             at = stop
         if at < end:
-            self._part = bytearray(data[at:])
-            self._need = PREFIX_BYTES
+            self._partial_message = bytearray(data[at:])
+            self._needed_bytes = PREFIX_BYTES
             if end - at >= PREFIX_BYTES:
-                self._need += PREFIX.unpack_from(data, at)[1]
-        self._account(size)
+                self._needed_bytes += PREFIX.unpack_from(data, at)[1]
+        self._update_flow_control(size)
 
     def _complete(self, data: bytes) -> bytes:
-        """Adds the message that has begun earlier, or joins what is less than its size; returns the rest."""
-        part, self._part = self._part, b""
-        if self._need == PREFIX_BYTES:
+        """Completes the buffered message with `data`, and returns the bytes that remain to be parsed.
+
+        If not even the message's prefix was complete, it returns all bytes, including the buffered ones.
+        """
+        part, self._partial_message = self._partial_message, b""
+        if self._needed_bytes == PREFIX_BYTES:
             return b"".join((part, data))
-        missing = self._need - len(part)
+        missing = self._needed_bytes - len(part)
         self._add(part[0], b"".join((memoryview(part)[PREFIX_BYTES:], memoryview(data)[:missing])))
         return data[missing:]
 
     def _add(self, flag: int, message: bytes) -> None:
-        self._messages.append(_Packed(message) if flag else message)
-        self._unread += len(message) + _MESSAGE_OVERHEAD_BYTES
-        self._left -= 1
+        self._messages.append(_Compressed(message) if flag else message)
+        self._unread_bytes += len(message) + _MESSAGE_OVERHEAD_BYTES
+        self._messages_left -= 1
 
     def _check(self, flag: int, length: int) -> None:
+        """Validates a message that is compressed, too large, or one too many. Raises: BadMessage."""
         if length > self._bytes_max:
             raise too_large(length, self._bytes_max)
-        if not self._left:
-            raise BadMessage(Code.UNIMPLEMENTED, "several messages where the method has one")
+        if not self._messages_left:
+            raise BadMessage(Code.UNIMPLEMENTED, "the method expects one message, but got several")
         if flag > 1:
             raise BadMessage(Code.INTERNAL, f"a message with the flag {flag}")
         if not self._compressible:
             raise BadMessage(Code.INTERNAL, "a compressed message in a call without grpc-encoding")
 
-    def _account(self, size: int) -> None:
-        """Opens the sender's window again, unless too much waits already."""
-        if self._unread > UNREAD_BYTES_MAX and not self._single:
-            self._held += size
+    def _update_flow_control(self, size: int) -> None:
+        """Reopens the peer's window by `size` bytes, unless too much is unread, and counts the memory."""
+        if self._unread_bytes > UNREAD_BYTES_MAX and not self._single:
+            self._withheld_bytes += size
         elif not self._stream.remote_ended:
             self._sender.consumed(self._stream, size)
-        kept = self._unread + len(self._part)
-        if kept > _UNCOUNTED_BYTES or self._stream.kept:
-            self._keep(kept)
+        buffered_bytes = self._unread_bytes + len(self._partial_message)
+        if buffered_bytes > _UNCOUNTED_BYTES or self._stream.reader_bytes:
+            self._account_memory(buffered_bytes)
 
-    def _keep(self, size: int) -> None:
-        if not self._sender.keep(self._stream, size):
-            raise BadMessage(Code.RESOURCE_EXHAUSTED, "too much unread data of this caller")
+    def _account_memory(self, size: int) -> None:
+        if not self._sender.set_reader_bytes(self._stream, size):
+            raise BadMessage(Code.RESOURCE_EXHAUSTED, "too much unread data from this caller")
 
     def end(self) -> None:
-        """Checks that nothing is missing at the end of the data. Raises: BadMessage."""
-        if self._part:
+        """Checks, at the end of the stream, that no message is incomplete or missing. Raises: BadMessage."""
+        if self._partial_message:
             raise BadMessage(Code.INTERNAL, "the last message is incomplete")
-        if self._single and self._left:
-            raise BadMessage(Code.UNIMPLEMENTED, "no message where the method has one")
+        if self._single and self._messages_left:
+            raise BadMessage(Code.UNIMPLEMENTED, "the method expects one message, but got none")
 
     def take(self) -> bytes:
-        """The next message. Raises: BadMessage, IndexError."""
+        """Removes and returns the oldest message, decompressed.
+
+        Raises: BadMessage, or IndexError if empty.
+        """
         message = self._messages.popleft()
-        if type(message) is _Packed:
-            packed, message = message, decompressed(message, self._bytes_max)
-            self._unread += len(message) - len(packed)
-            self._keep(self._unread + len(self._part))
+        if type(message) is _Compressed:
+            compressed = message
+            message = decompressed(compressed, self._bytes_max)
+            self._unread_bytes += len(message) - len(compressed)
+            self._account_memory(self._unread_bytes + len(self._partial_message))
+        # A call's single message counts as buffered until the call ends, because its handler still uses it.
         if not self._single:
-            # A single message counts until its call ends: the handler works with it.
-            self._unread -= len(message) + _MESSAGE_OVERHEAD_BYTES
-            if self._stream.kept:
-                self._sender.keep(self._stream, self._unread + len(self._part))
-            if self._held and self._unread <= UNREAD_BYTES_MAX:
-                held, self._held = self._held, 0
+            self._unread_bytes -= len(message) + _MESSAGE_OVERHEAD_BYTES
+            if self._stream.reader_bytes:
+                self._sender.set_reader_bytes(self._stream, self._unread_bytes + len(self._partial_message))
+            if self._withheld_bytes and self._unread_bytes <= UNREAD_BYTES_MAX:
+                held, self._withheld_bytes = self._withheld_bytes, 0
                 self._sender.consumed(self._stream, held)
         return message

@@ -1,21 +1,23 @@
-"""Messages on the wire: a flag, the size in four bytes, the message. Some are compressed."""
+"""gRPC's length-prefixed messages: a flag for compression, the length in four bytes, and the message."""
 
 import struct
 import zlib
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from orchestra.aio.http2.grpc.status import Code
 
+T = TypeVar("T")
+
 PREFIX: Final = struct.Struct(">BI")
 PREFIX_BYTES: Final = 5
-# zlib's window for gzip, and for whichever of gzip and deflate comes.
+# Values of zlib's parameter `wbits`: write the gzip format, and detect gzip or deflate when reading.
 _GZIP: Final = 16 + zlib.MAX_WBITS
-_ANY: Final = 32 + zlib.MAX_WBITS
+_GZIP_OR_DEFLATE: Final = 32 + zlib.MAX_WBITS
 
 
 class BadMessage(Exception):
-    """The call ends with this status."""
+    """A received message is invalid or too large. The call must end with the status `code`."""
 
     def __init__(self, code: Code, reason: str) -> None:
         super().__init__(reason)
@@ -23,32 +25,35 @@ class BadMessage(Exception):
         self.reason = reason
 
 
-def framed(message: bytes, packs: bool) -> bytes:
-    """The message as it is sent. packs: in gzip's form, if that is smaller."""
-    if packs:
-        packer = zlib.compressobj(level=1, wbits=_GZIP)
-        packed = packer.compress(message) + packer.flush()
-        if len(packed) < len(message):
-            return PREFIX.pack(1, len(packed)) + packed
+def framed(message: bytes, compress: bool) -> bytes:
+    """Returns the message with its prefix.
+
+    With `compress`, it uses gzip if that makes the message smaller.
+    """
+    if compress:
+        compressor = zlib.compressobj(level=1, wbits=_GZIP)
+        compressed = compressor.compress(message) + compressor.flush()
+        if len(compressed) < len(message):
+            return PREFIX.pack(1, len(compressed)) + compressed
     return PREFIX.pack(0, len(message)) + message
 
 
 def decompressed(message: bytes, bytes_max: int) -> bytes:
-    """The message that gzip or deflate has packed. Raises: BadMessage. Bound: bytes_max."""
-    unpacker = zlib.decompressobj(wbits=_ANY)
+    """Decompresses a message in gzip or deflate format to at most `bytes_max` bytes. Raises: BadMessage."""
+    decompressor = zlib.decompressobj(wbits=_GZIP_OR_DEFLATE)
     try:
-        data = unpacker.decompress(message, bytes_max + 1)
+        data = decompressor.decompress(message, bytes_max + 1)
     except zlib.error as error:
         raise BadMessage(Code.INTERNAL, f"a message cannot be decompressed: {error}") from None
     if len(data) > bytes_max:
         raise too_large(len(data), bytes_max)
-    if not unpacker.eof or unpacker.unused_data:
-        raise BadMessage(Code.INTERNAL, "a compressed message has another size than its frame")
+    if not decompressor.eof or decompressor.unused_data:
+        raise BadMessage(Code.INTERNAL, "a compressed message is truncated or has extra bytes")
     return data
 
 
-def parsed(message: bytes, decode: Callable[[bytes], Any] | None) -> Any:
-    """What `decode` makes of a message; the message itself without one. Raises: BadMessage."""
+def parsed(message: bytes, decode: Callable[[bytes], T] | None) -> T | bytes:
+    """Returns `decode(message)`, or the message itself if `decode` is None. Raises: BadMessage."""
     if decode is None:
         return message
     try:
@@ -58,5 +63,5 @@ def parsed(message: bytes, decode: Callable[[bytes], Any] | None) -> Any:
 
 
 def too_large(size: int, bytes_max: int) -> BadMessage:
-    """The error for a received message, in gRPC's words."""
+    """Returns the error for an oversized received message, in the wording of gRPC's own libraries."""
     return BadMessage(Code.RESOURCE_EXHAUSTED, f"Received message larger than max ({size} vs. {bytes_max})")

@@ -1,4 +1,4 @@
-"""Statuses: their codes, their message's encoding, and what stands for them where a call ends without one."""
+"""gRPC's status codes, their mapping from HTTP/2 errors, and the encoding of a status's message."""
 
 import re
 from collections.abc import Mapping
@@ -33,7 +33,7 @@ class Code(Enum):
     UNAUTHENTICATED = 16
 
 
-# What a caller makes of an HTTP status without a gRPC status.
+# The status that a client reports for an HTTP error response without a gRPC status.
 # Source: https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md
 BY_HTTP_STATUS: Final[Mapping[bytes, Code]] = {
     b"400": Code.INTERNAL,
@@ -46,7 +46,7 @@ BY_HTTP_STATUS: Final[Mapping[bytes, Code]] = {
     b"504": Code.UNAVAILABLE,
 }
 
-# What a caller makes of a stream that was reset. Others: INTERNAL.
+# The status that a client reports for a stream that was reset. All other error codes mean INTERNAL.
 BY_RESET: Final[Mapping[ErrorCode, Code]] = {
     ErrorCode.REFUSED_STREAM: Code.UNAVAILABLE,
     ErrorCode.CANCEL: Code.CANCELLED,
@@ -59,18 +59,18 @@ _PLAIN: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
 
 
 def encode_message(text: str) -> bytes:
-    """A status' message as the value of grpc-message: percent-encoded but for printable ASCII."""
+    """Encodes a status's message for `grpc-message`, percent-encoding all but printable ASCII."""
     data = text.encode("utf-8", "replace")
     if not (data.isascii() and text.isprintable() and "%" not in text):
         data = b"".join(bytes((byte,)) if byte in _PLAIN else b"%%%02X" % byte for byte in data)
-    # Space at either end is no part of a value. Source: RFC 9113 §8.2.1.
+    # A value must not begin or end with whitespace. Source: RFC 9113 §8.2.1.
     if data[:1] == b" ":
         data = b"%20" + data[1:]
     return data[:-1] + b"%20" if data[-1:] == b" " else data
 
 
 def decode_message(value: bytes) -> str:
-    """The message; what is no valid encoding is kept as it is."""
+    """Decodes the value of `grpc-message`. Invalid percent escapes are left unchanged."""
     if b"%" in value:
         value = _ESCAPED.sub(lambda found: bytes.fromhex(found[1].decode()), value)
     return value.decode("utf-8", "replace")

@@ -1,4 +1,4 @@
-"""The deadline of a call as the value of grpc-timeout: at most eight digits and a unit."""
+"""Encodes and decodes the header `grpc-timeout`, whose value has at most eight digits and a unit."""
 
 from typing import Final
 
@@ -16,16 +16,20 @@ _DIGITS_MAX: Final = 8
 
 
 def encode_timeout(seconds: float) -> bytes:
-    """In the finest of milliseconds and longer units that has room for it; never shorter than asked."""
+    """Encodes a timeout, rounded up, in the first of milliseconds, seconds and hours that fits."""
+    # Each pair of negations turns rounding down into rounding up.
     ms = max(1, -int(-seconds * 1000 // 1))
     if ms < 10**_DIGITS_MAX:
         return b"%dm" % ms
-    whole = -(-ms // 1000)
-    return b"%dS" % whole if whole < 10**_DIGITS_MAX else b"%dH" % min(-(-whole // 3600), 10**_DIGITS_MAX - 1)
+    whole_seconds = -(-ms // 1000)
+    if whole_seconds < 10**_DIGITS_MAX:
+        return b"%dS" % whole_seconds
+    hours = -(-whole_seconds // 3600)
+    return b"%dH" % min(hours, 10**_DIGITS_MAX - 1)
 
 
 def decode_timeout(value: bytes) -> float:
-    """Seconds. Raises: ValueError."""
+    """Returns the timeout in seconds. Raises: ValueError."""
     digits = value[:-1]
     unit = value[-1:]
     if not digits.isdigit() or len(digits) > _DIGITS_MAX or unit not in _UNITS_NS:

@@ -1,78 +1,91 @@
-"""Decodes header blocks, and keeps the table that they refer to. Source: RFC 7541 §3, §6."""
+"""Decodes the HPACK header blocks of an HTTP/2 connection, and maintains its dynamic table.
+
+Clients send the same block again and again, so decoded blocks are cached. Source: RFC 7541 §3, §6.
+"""
 
 from collections import deque
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.http2.hpack import huffman
 from orchestra.aio.http2.hpack.integers import HpackError, read_integer
 from orchestra.aio.http2.hpack.static_table import STATIC_TABLE
 
+if TYPE_CHECKING:
+    from orchestra.aio.http2.semantics import RequestFields
+
+# A name and a value.
 Field = tuple[bytes, bytes]
 
 TABLE_BYTES_MAX: Final = 4096
-# What a field counts beyond its name and value. Source: RFC 7541 §4.1.
+# What a field counts in addition to the length of its name and value. Source: RFC 7541 §4.1.
 FIELD_OVERHEAD_BYTES: Final = 32
-# Blocks that are kept decoded, with what was made of them: their number and the size of their fields.
-KEPT_BLOCKS_MAX: Final = 128
-KEPT_LIST_BYTES_MAX: Final = 4096
-# Source: RFC 7541 §4.2.
+# The most blocks in the cache, and the largest decoded size of a block that is cached.
+CACHED_BLOCKS_MAX: Final = 128
+CACHED_BLOCK_BYTES_MAX: Final = 4096
+# A block may begin with at most this many table size updates. Source: RFC 7541 §4.2.
 _RESIZES_MAX: Final = 2
-_STATIC: Final = (None, *STATIC_TABLE)
 _STATIC_FIELDS: Final = len(STATIC_TABLE)
 
 
 class TooManyFields(HpackError):
-    """A byte can stand for a field, so that decoding them all would be work for nothing."""
+    """A block has more fields than allowed.
 
-
-class Fields:
-    """The decoded fields of a block; none when they are too large, and then the connection can go on.
-
-    size: with each field's overhead. request, meaning: room for what readers make of the fields. A block that
-    repeats keeps it.
+    One byte can encode a field, so decoding all would be too costly.
     """
 
-    __slots__ = ("fields", "is_too_large", "meaning", "request", "size")
+
+class HeaderBlock:
+    """A decoded header block. When the same bytes arrive again, the decoder may return the same object."""
+
+    __slots__ = ("fields", "is_too_large", "parsed", "request", "size")
 
     def __init__(self, fields: tuple[Field, ...], size: int, is_too_large: bool) -> None:
+        # Empty if the block `is_too_large`. That fails only the block's stream, not the connection.
         self.fields = fields
+        # The decoded size in bytes, including each field's overhead.
         self.size = size
         self.is_too_large = is_too_large
-        self.request: Any = None
-        self.meaning: Any = None
+        # Caches for the higher layers, so that a repeated block is parsed only once: the fields after
+        # validation as an HTTP request, and the object that the gRPC layer has parsed from them.
+        self.request: RequestFields | None = None
+        self.parsed: object = None
 
 
-class Decoder:
-    """One direction of a connection.
+class HpackDecoder:
+    """Decodes the header blocks that one peer sends on one connection.
 
-    list_bytes_max: of a block's fields, with overhead. fields_max: beyond it the connection cannot go on.
+    list_bytes_max: a block whose decoded size exceeds this is marked as too large.
+    fields_max: a block with more fields raises TooManyFields, which is fatal for the connection.
     """
 
     def __init__(self, list_bytes_max: int, fields_max: int) -> None:
         self._list_bytes_max = list_bytes_max
         self._fields_max = fields_max
+        # The dynamic table, newest entry first.
         self._table: deque[Field] = deque()
         self._table_bytes = 0
         self._table_bytes_max = TABLE_BYTES_MAX
-        # Decoded blocks, which mean the same if they come again. Any change of the table empties it.
-        self.kept: dict[bytes, Fields] = {}
+        # Decoded blocks by their bytes, for callers to look up before `decode`. Any change of the table
+        # clears it.
+        self.cache: dict[bytes, HeaderBlock] = {}
 
-    def decode(self, block: bytes) -> Fields:
-        """The fields of a whole block. Raises: HpackError, TooManyFields."""
+    def decode(self, block: bytes) -> HeaderBlock:
+        """Decodes a complete header block. Raises: HpackError, TooManyFields."""
         try:
             result, changed = self._decode(block)
         except IndexError:
             raise HpackError("a header block that ends too early") from None
         if changed:
             # The same bytes may mean other fields from now on.
-            self.kept.clear()
-        elif result.size <= KEPT_LIST_BYTES_MAX:
-            if len(self.kept) >= KEPT_BLOCKS_MAX:
-                self.kept.clear()
-            self.kept[block] = result
+            self.cache.clear()
+        elif result.size <= CACHED_BLOCK_BYTES_MAX:
+            if len(self.cache) >= CACHED_BLOCKS_MAX:
+                self.cache.clear()
+            self.cache[block] = result
         return result
 
-    def _decode(self, block: bytes) -> tuple[Fields, bool]:
+    def _decode(self, block: bytes) -> tuple[HeaderBlock, bool]:
+        """Returns the decoded block, and whether it has changed the dynamic table."""
         fields: list[Field] = []
         at = 0
         end = len(block)
@@ -83,6 +96,7 @@ class Decoder:
         while at < end:
             first = block[at]
             if first & 0x80:
+                # An indexed field (§6.1).
                 index = first & 0x7F
                 if index == 0x7F:
                     index, at = read_integer(block, at, 7)
@@ -90,6 +104,7 @@ class Decoder:
                     at += 1
                 field = self._entry(index)
             elif first & 0xE0 == 0x20:
+                # A dynamic table size update (§6.3).
                 resizes += 1
                 if count or resizes > _RESIZES_MAX:
                     raise HpackError("a new table size where none is allowed")
@@ -98,12 +113,13 @@ class Decoder:
                 changed = True
                 continue
             else:
+                # A literal field (§6.2). The bit 0x40 adds it to the dynamic table.
                 index, at = read_integer(block, at, 6 if first & 0x40 else 4)
                 if index:
                     name = self._entry(index)[0]
                 else:
-                    name, at = _string(block, at)
-                value, at = _string(block, at)
+                    name, at = _read_string(block, at)
+                value, at = _read_string(block, at)
                 field = (name, value)
                 if first & 0x40:
                     self._add(field)
@@ -112,11 +128,11 @@ class Decoder:
             size += len(field[0]) + len(field[1]) + FIELD_OVERHEAD_BYTES
             if count > self._fields_max:
                 raise TooManyFields(f"more than {self._fields_max} header fields")
-            # What is too large is decoded all the same, because it may change the table.
+            # A block that is too large is still decoded to its end, because it may change the table.
             if size <= self._list_bytes_max:
                 fields.append(field)
         is_too_large = count > len(fields)
-        return Fields(() if is_too_large else tuple(fields), size, is_too_large), changed
+        return HeaderBlock(() if is_too_large else tuple(fields), size, is_too_large), changed
 
     def _entry(self, index: int) -> Field:
         if 0 < index <= _STATIC_FIELDS:
@@ -143,7 +159,7 @@ class Decoder:
             self._table_bytes -= len(name) + len(value) + FIELD_OVERHEAD_BYTES
 
 
-def _string(block: bytes, at: int) -> tuple[bytes, int]:
+def _read_string(block: bytes, at: int) -> tuple[bytes, int]:
     """Decodes the string literal at `at`, and returns it and the position after it.
 
     Source: RFC 7541 §5.2.
@@ -152,6 +168,6 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
     size, at = read_integer(block, at, 7)
     end = at + size
     if end > len(block):
-        raise HpackError("a string that ends behind its block")
+        raise HpackError("a string extends beyond its header block")
     data = block[at:end]
     return (huffman.decode(data) if first & 0x80 else data), end

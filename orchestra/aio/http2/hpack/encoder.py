@@ -1,34 +1,37 @@
-"""Encodes header fields without a dynamic table: the same fields are always the same bytes.
+"""Encodes HTTP/2 header fields with HPACK, using only the static table and no Huffman coding.
 
-So a block can be kept and sent again. Source: RFC 7541 §6.
+The same fields therefore always give the same bytes, so callers can cache and concatenate encoded blocks.
+Source: RFC 7541 §6.
 """
 
 from collections.abc import Iterable
 from typing import Final
 
-from orchestra.aio.http2.hpack.integers import integer
+from orchestra.aio.http2.hpack.integers import encode_integer
 from orchestra.aio.http2.hpack.static_table import STATIC_TABLE
 
-_WHOLE: Final = {field: index for index, field in enumerate(STATIC_TABLE, 1) if field[1]}
-_NAMES: Final = {name: index for index, (name, _) in reversed(tuple(enumerate(STATIC_TABLE, 1)))}
-# No proxy may keep them in a table. Source: RFC 7541 §7.1.3.
+# The static table's index for a whole field, and its lowest index for a name.
+_INDEX_BY_FIELD: Final = {field: index for index, field in enumerate(STATIC_TABLE, 1) if field[1]}
+_INDEX_BY_NAME: Final = {name: index for index, (name, _) in reversed(tuple(enumerate(STATIC_TABLE, 1)))}
+# These fields are marked as never indexed, so that no proxy adds them to its table. Source: RFC 7541 §7.1.3.
 _SECRET: Final = frozenset((b"authorization", b"cookie", b"token"))
 
 
 def encode(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """The header block. Names are lower case."""
+    """Returns the header block for these (name, value) pairs. The names must be in lower case."""
     parts: list[bytes] = []
     for field in fields:
-        whole = _WHOLE.get(field)
-        if whole is not None:
-            parts.append(integer(whole, 7, 0x80))
+        field_index = _INDEX_BY_FIELD.get(field)
+        if field_index is not None:
+            parts.append(encode_integer(field_index, 7, 0x80))
             continue
         name, value = field
+        # A literal that is never indexed (§6.2.3), or a literal without indexing (§6.2.2).
         kind = 0x10 if name in _SECRET else 0
-        known = _NAMES.get(name)
-        if known is None:
-            parts += (bytes((kind,)), integer(len(name), 7), name)
+        name_index = _INDEX_BY_NAME.get(name)
+        if name_index is None:
+            parts += (bytes((kind,)), encode_integer(len(name), 7), name)
         else:
-            parts.append(integer(known, 4, kind))
-        parts += (integer(len(value), 7), value)
+            parts.append(encode_integer(name_index, 4, kind))
+        parts += (encode_integer(len(value), 7), value)
     return b"".join(parts)

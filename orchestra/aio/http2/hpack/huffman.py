@@ -1,15 +1,16 @@
-"""The Huffman code of strings. Source: RFC 7541 §5.2, appendix B.
+"""Decodes the Huffman-coded strings of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.2, appendix B.
 
-The code is canonical, so the lengths of its symbols say all. Strings are decoded four bits at a time, by a
-table that is filled as it is needed.
+The code is canonical, so the code lengths determine all codes. Strings are decoded four bits at a time, with
+a transition table that is filled on demand.
 """
 
 from typing import Final
 
 from orchestra.aio.http2.hpack.integers import HpackError
 
+# The end-of-string symbol.
 _EOS: Final = 256
-# Bits of the code of each byte, and of the end of the string.
+# The code length in bits of each byte value, and last of _EOS.
 _LENGTHS: Final = (
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28,
     28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6,
@@ -23,13 +24,16 @@ _LENGTHS: Final = (
     26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26, 30,
 )  # fmt: skip
 
-# From a node of the code's tree and four bits: to which node they lead, and the symbol that they complete.
-# -1: no code. No code is shorter than five bits, so there is one symbol at most.
+# The result of following four bits from a node of the tree: the new node, and the byte that was completed on
+# the way, or b"". No code is shorter than five bits, so at most one byte is completed.
 _Step = tuple[int, bytes]
 
 
 class _Tree:
+    """The binary tree of the code. Nodes are numbered, and 0 is the root."""
+
     def __init__(self) -> None:
+        # Each node's children for the bits 0 and 1. A negative child is a leaf, and holds `~symbol`.
         self._children: list[list[int]] = [[0, 0]]
         code = last = 0
         for symbol in sorted(range(_EOS + 1), key=lambda symbol: (_LENGTHS[symbol], symbol)):
@@ -38,8 +42,9 @@ class _Tree:
             last = length
             self._add(code, length, symbol)
             code += 1
+        # The transition table, indexed by `node << 4 | bits`. None marks an entry that is not computed yet.
         self.steps: list[_Step | None] = [None] * (len(self._children) * 16)
-        # The nodes at which a string may end: up to seven ones of padding.
+        # The nodes at which a string may end: after up to seven 1-bits of padding.
         self.ends = {0}
         node = 0
         for _ in range(7):
@@ -47,7 +52,7 @@ class _Tree:
             self.ends.add(node)
 
     def _add(self, code: int, length: int, symbol: int) -> None:
-        """Leaves are negative."""
+        """Adds the leaf for a symbol whose code has `length` bits."""
         node = 0
         for shift in range(length - 1, 0, -1):
             bit = code >> shift & 1
@@ -58,15 +63,16 @@ class _Tree:
         self._children[node][code & 1] = ~symbol
 
     def step(self, node: int, bits: int) -> _Step:
-        """Follows four bits, and remembers where they lead."""
+        """Follows four bits from a node, and records the result in `steps`."""
         at = node
         symbol = b""
         for shift in (3, 2, 1, 0):
             at = self._children[at][bits >> shift & 1]
             if at < 0:
                 if ~at == _EOS:
-                    raise HpackError("a string with the symbol that ends it")
-                symbol, at = bytes((~at,)), 0
+                    raise HpackError("a string contains the end-of-string symbol")
+                symbol = bytes((~at,))
+                at = 0
         step = self.steps[node << 4 | bits] = (at, symbol)
         return step
 
@@ -75,21 +81,21 @@ _tree: _Tree | None = None
 
 
 def decode(data: bytes) -> bytes:
-    """The string. Raises: HpackError."""
-    global _tree  # noqa: PLW0603 - made when the first such string arrives
+    """Decodes a Huffman-coded string. Raises: HpackError."""
+    global _tree  # noqa: PLW0603 - built on first use
     if _tree is None:
         _tree = _Tree()
     steps = _tree.steps
-    missing = _tree.step
+    compute_step = _tree.step
     node = 0
     symbols: list[bytes] = []
     for byte in data:
         bits = byte >> 4
-        node, symbol = steps[node << 4 | bits] or missing(node, bits)
+        node, symbol = steps[node << 4 | bits] or compute_step(node, bits)
         if symbol:
             symbols.append(symbol)
         bits = byte & 15
-        node, symbol = steps[node << 4 | bits] or missing(node, bits)
+        node, symbol = steps[node << 4 | bits] or compute_step(node, bits)
         if symbol:
             symbols.append(symbol)
     if node not in _tree.ends:

@@ -1,17 +1,26 @@
-"""Integers that start within a byte. Source: RFC 7541 §5.1."""
+"""The variable-length integers of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.1.
+
+An integer starts in the low bits of a byte, which are called its prefix, and may continue in further bytes.
+"""
 
 from typing import Final
 
-# Nothing in a header block needs more.
+# No valid header block needs a larger integer.
 INTEGER_MAX: Final = (1 << 32) - 1
 
 
 class HpackError(Exception):
-    """A header block that cannot be decoded. The connection cannot go on: both tables have to agree."""
+    """A header block cannot be decoded.
+
+    This is fatal for the connection, whose tables are now out of sync.
+    """
 
 
 def read_integer(block: bytes, at: int, bits: int) -> tuple[int, int]:
-    """The integer whose first `bits` bits end the byte at `at`, and the position behind it."""
+    """Decodes the integer at offset `at`, whose prefix has `bits` bits.
+
+    Returns it and the offset after it.
+    """
     bound = (1 << bits) - 1
     value = block[at] & bound
     at += 1
@@ -23,14 +32,14 @@ def read_integer(block: bytes, at: int, bits: int) -> tuple[int, int]:
         at += 1
         value += (part & 0x7F) << shift
         if value > INTEGER_MAX or shift > 28:
-            raise HpackError("an integer too large")
+            raise HpackError("an integer is too large")
         if part < 0x80:
             return value, at
         shift += 7
 
 
-def integer(value: int, bits: int, first: int = 0) -> bytes:
-    """The encoded integer. first: the bits before it."""
+def encode_integer(value: int, bits: int, first: int = 0) -> bytes:
+    """Encodes an integer with a prefix of `bits` bits. `first` holds the higher bits of the first byte."""
     bound = (1 << bits) - 1
     if value < bound:
         return bytes((first | value,))

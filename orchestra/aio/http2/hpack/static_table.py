@@ -1,4 +1,7 @@
-"""The static table of header fields. Source: RFC 7541 appendix A."""
+"""The static table of HPACK, HTTP/2's header compression. Its first entry has the index 1.
+
+Source: RFC 7541 appendix A.
+"""
 
 from typing import Final
 

@@ -1,1 +1,4 @@
-"""The grpcio engine: the only package that imports grpc at run time."""
+"""Implements the interfaces of `rpc.contract` with the library grpcio, instead of our own HTTP/2 code.
+
+The environment variable ORCHESTRA_RPC_ENGINE=grpcio selects it. No other package imports grpc at run time.
+"""

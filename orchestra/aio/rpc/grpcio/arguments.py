@@ -1,4 +1,4 @@
-"""What channels and servers of the C core are told about limits, keep-alive and reconnecting."""
+"""Translates our limits and keep-alive settings into the channel arguments of grpcio's C core."""
 
 from orchestra.aio.rpc.limits import (
     CONNECT_MS_MAX,
@@ -15,7 +15,7 @@ Arguments = list[tuple[str, int | str]]
 
 
 def channel_arguments(keepalive: Keepalive, request_bytes_max: int) -> Arguments:
-    """Arguments of a client's channel."""
+    """Returns the options for a client's channel."""
     return [
         ("grpc.max_send_message_length", request_bytes_max),
         ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX),
@@ -24,9 +24,10 @@ def channel_arguments(keepalive: Keepalive, request_bytes_max: int) -> Arguments
         *_keepalive_arguments(keepalive),
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
         ("grpc.max_reconnect_backoff_ms", RECONNECT_MS_MAX),
-        # Despite its name, the timeout of one attempt to connect.
+        # Despite its name, this is the timeout of one attempt to connect.
         ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
-        # A host name may get another address: resolve it again when a connection is lost, but not more often.
+        # A host name may get another address, so it is resolved again after a lost connection, at most this
+        # often.
         ("grpc.dns_min_time_between_resolutions_ms", DNS_RESOLUTION_MS_MIN),
         # Channels do not share connections: a new channel must not wait for another one's back-off.
         ("grpc.use_local_subchannel_pool", 1),
@@ -40,7 +41,7 @@ def channel_arguments(keepalive: Keepalive, request_bytes_max: int) -> Arguments
 
 
 def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_bytes_max: int) -> Arguments:
-    """Arguments of a server. response_bytes_max: -1 for no limit."""
+    """Returns the options for a server. A `response_bytes_max` of -1 means no limit."""
     return [
         ("grpc.max_receive_message_length", request_bytes_max),
         ("grpc.max_send_message_length", response_bytes_max),
@@ -48,10 +49,10 @@ def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_byte
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX * 2),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         *_keepalive_arguments(keepalive),
-        # Sessions ping every second; other clients may ping up to twice as often.
+        # Node agents ping every second. Clients may ping up to twice as often as the server's own interval.
         ("grpc.http2.min_ping_interval_without_data_ms", keepalive.interval_ms // 2),
         ("grpc.http2.max_ping_strikes", 10),
-        # Two masters must not share a port by accident.
+        # Two servers must not share a port by accident.
         ("grpc.so_reuseport", 0),
     ]
 
@@ -60,7 +61,8 @@ def _keepalive_arguments(keepalive: Keepalive) -> Arguments:
     return [
         ("grpc.keepalive_time_ms", keepalive.interval_ms),
         ("grpc.keepalive_timeout_ms", keepalive.timeout_ms),
-        # For all pings; if this is longer than the keep-alive's timeout, it takes precedence.
+        # This applies to all pings. If it were longer than the keep-alive's timeout, it would take
+        # precedence.
         ("grpc.http2.ping_timeout_ms", keepalive.timeout_ms),
         ("grpc.keepalive_permit_without_calls", int(keepalive.without_calls)),
         ("grpc.http2.max_pings_without_data", 0),

@@ -1,4 +1,8 @@
-"""GrpcioChannel: a grpc.aio channel behind the contract."""
+"""Adapts the channels and calls of `grpc.aio` to the interfaces `Channel` and `Call` of `rpc.contract`.
+
+It is used instead of our own HTTP/2 client when ORCHESTRA_RPC_ENGINE=grpcio is set. Its main job is to turn
+the various exceptions of `grpc.aio` into CallError.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Generator
@@ -13,9 +17,9 @@ from orchestra.aio.rpc.grpcio.arguments import channel_arguments
 from orchestra.aio.rpc.grpcio.errors import CODES, call_error, metadata_of
 from orchestra.aio.rpc.limits import Keepalive
 
-# What grpc.aio raises for a call that has failed, or that has ended before; for a call that was cancelled, or
-# whose channel was closed, it raises CancelledError.
-_BROKEN: Final = (
+# What grpc.aio raises for a call that has failed or has already ended. It raises CancelledError for a call
+# that was cancelled, or whose channel was closed.
+_GRPCIO_ERRORS: Final = (
     grpc.aio.AioRpcError,
     grpc.aio.UsageError,
     asyncio.InvalidStateError,
@@ -75,10 +79,11 @@ class GrpcioChannel:
     ) -> "Callable[..., GrpcioCall]":
         return partial(_begin, self._channel.stream_stream(path, request_serializer, response_deserializer))
 
-    def keep_alive(self, keepalive: Keepalive) -> None:
-        """grpcio takes the keep-alive only when it makes a channel."""
+    def set_keepalive(self, keepalive: Keepalive) -> None:
+        """Does nothing, because grpcio cannot change the keep-alive of an existing channel."""
 
-    async def doubted(self) -> None:
+    async def wait_until_unresponsive(self) -> None:
+        """Never returns, because grpcio cannot ping on demand."""
         await asyncio.Event().wait()
 
     async def connected(self) -> None:
@@ -118,12 +123,12 @@ def _begin(
 class GrpcioCall:
     """A caller's view of one call, which implements contract.Call around a call of grpc.aio."""
 
-    __slots__ = ("__weakref__", "_begun", "_call")
+    __slots__ = ("__weakref__", "_call", "_is_writable")
 
     def __init__(self, call: Any) -> None:
         self._call = call
-        # Messages can be written.
-        self._begun = False
+        # Whether the call is connected, so that messages can be written.
+        self._is_writable = False
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._response().__await__()
@@ -131,7 +136,7 @@ class GrpcioCall:
     async def _response(self) -> Any:
         try:
             return await self._call
-        except _BROKEN as error:
+        except _GRPCIO_ERRORS as error:
             await self._fail(error)
 
     def __aiter__(self) -> AsyncIterator[Any]:
@@ -146,21 +151,21 @@ class GrpcioCall:
     async def read(self) -> Any:
         try:
             message = await self._call.read()
-        except _BROKEN as error:
+        except _GRPCIO_ERRORS as error:
             await self._fail(error)
         return EOF if message is grpc.aio.EOF else message
 
     async def write(self, message: Any) -> None:
         try:
-            if not self._begun:
+            if not self._is_writable:
                 await self._connected()
-                self._begun = True
+                self._is_writable = True
             await self._call.write(message)
-        except _BROKEN as error:
+        except _GRPCIO_ERRORS as error:
             await self._fail(error)
 
     async def _connected(self) -> None:
-        """Returns once messages can be written. grpc.aio leaves writers waiting for that when a call ends."""
+        """Waits until messages can be written. grpc.aio's own wait would never end if the call ends first."""
         connecting = asyncio.ensure_future(self._call.wait_for_connection())
         self._call.add_done_callback(lambda _: connecting.cancel())
         await connecting
@@ -168,13 +173,13 @@ class GrpcioCall:
     async def done_writing(self) -> None:
         try:
             await self._call.done_writing()
-        except _BROKEN as error:
+        except _GRPCIO_ERRORS as error:
             await self._fail(error)
 
     async def initial_metadata(self) -> Metadata:
         try:
             return metadata_of(await self._call.initial_metadata())
-        except _BROKEN as error:
+        except _GRPCIO_ERRORS as error:
             await self._fail(error)
 
     async def trailing_metadata(self) -> Metadata:

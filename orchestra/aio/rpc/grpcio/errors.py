@@ -1,6 +1,10 @@
-"""Makes CallErrors of grpcio's errors, whose text alone tells what has happened."""
+"""Converts grpcio's errors to CallErrors, for the client that runs on grpcio.
+
+grpcio reports all connection failures as UNAVAILABLE, so their causes have to be recognized by their text.
+"""
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 import grpc
@@ -9,24 +13,26 @@ import grpc.aio
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Code, Metadata
 
+# From grpcio's status codes to ours, and back.
 CODES: Final = {code: Code(code.value[0]) for code in grpc.StatusCode}
 STATUS_CODES: Final = {code: status_code for status_code, code in CODES.items()}
 
-# The message for a call that ended while a message was being sent. The cause is lost.
+# grpcio's message for a call that ended while a message was being sent. The real cause is lost.
 _INTERRUPTED: Final = "Internal error from Core"
-# What the C core's own messages begin with. Servers send others with the same code.
-_OWN: Final = re.compile(
+# Matches the start of the messages of grpcio's C core. Any other message with the same code comes from a
+# server.
+_C_CORE_MESSAGE: Final = re.compile(
     "failed to connect|dns resolution failed|domain name not found|errors resolving|stream removed"
     "|ping timeout|keepalive watchdog|socket closed|connection|recvmsg|sendmsg|broken pipe|transport closed"
 )
-# How those begin that mean that the call was never sent.
+# The prefixes of the messages which mean that the call was never sent.
 _UNSENT: Final = ("failed to connect", "dns resolution failed", "domain name not found", "errors resolving")
 _UNTRUSTED: Final = "certificate_verify_failed"
-_HUNG_UP: Final = re.compile(r"failed to connect.* last error: unavailable: [^ ]+ socket closed$")
-# The cause in the C core's long messages, which also have addresses, files and functions. The first match
-# counts: specific causes come before "failed to connect".
+_CLOSED_IMMEDIATELY: Final = re.compile(r"failed to connect.* last error: unavailable: [^ ]+ socket closed$")
+# Phrases in the C core's long messages, and the cause that each one indicates. The first match counts, so
+# specific causes come before "failed to connect".
 _CAUSES: Final = (
-    ("hostname verification", causes.ANOTHER_ADDRESS),
+    ("hostname verification", causes.WRONG_HOSTNAME),
     ("unwrap failed", causes.NO_CERTIFICATE),
     ("handshake read failed", causes.NO_TLS),
     ("connection refused", causes.REFUSED),
@@ -35,11 +41,11 @@ _CAUSES: Final = (
     ("domain name not found", causes.UNKNOWN_HOST),
     ("dns resolution failed", causes.UNKNOWN_HOST),
     ("errors resolving", causes.UNKNOWN_HOST),
-    ("ping timeout", causes.FELL_SILENT),
-    ("keepalive watchdog", causes.FELL_SILENT),
-    ("timed out", causes.SILENT),
-    ("timeout occurred", causes.SILENT),
-    ("deadline exceeded", causes.SILENT),
+    ("ping timeout", causes.STOPPED_RESPONDING),
+    ("keepalive watchdog", causes.STOPPED_RESPONDING),
+    ("timed out", causes.TIMED_OUT),
+    ("timeout occurred", causes.TIMED_OUT),
+    ("deadline exceeded", causes.TIMED_OUT),
     ("connection reset", causes.CLOSED),
     ("socket closed", causes.CLOSED),
     ("broken pipe", causes.CLOSED),
@@ -48,7 +54,7 @@ _CAUSES: Final = (
 
 
 def call_error(error: grpc.aio.AioRpcError) -> CallError:
-    """The CallError for a failed call."""
+    """Returns the CallError for a failed call."""
     code = CODES[error.code()]
     details = error.details() or ""
     trailing = metadata_of(error.trailing_metadata())
@@ -69,18 +75,18 @@ def call_error(error: grpc.aio.AioRpcError) -> CallError:
 
 
 def plain_cause(message: str) -> str:
-    """Why a connection failed, shorter than in the C core's message; a server's message as it is."""
+    """Shortens a message of grpcio's C core to a constant of `causes`. Returns other messages unchanged."""
     lowered = message.lower()
-    if not _OWN.match(lowered):
+    if not _C_CORE_MESSAGE.match(lowered):
         return message
     if _UNTRUSTED in lowered:
         reason = message[lowered.index(_UNTRUSTED) + len(_UNTRUSTED) :].strip(": ").removesuffix(": OK")
         return f"{causes.UNTRUSTED} ({reason})"
-    if _HUNG_UP.match(lowered):
-        return causes.HUNG_UP
+    if _CLOSED_IMMEDIATELY.match(lowered):
+        return causes.CLOSED_IMMEDIATELY
     return next((cause for phrase, cause in _CAUSES if phrase in lowered), message)
 
 
-def metadata_of(metadata: object) -> Metadata:
-    """Metadata as the contract has it."""
-    return tuple(metadata) if metadata else ()  # type: ignore[arg-type]
+def metadata_of(metadata: Iterable[tuple[str, str | bytes]] | None) -> Metadata:
+    """Converts grpcio's metadata, which may be None, to a tuple of pairs."""
+    return tuple(metadata) if metadata else ()

@@ -1,9 +1,10 @@
 """Gives each connection of a grpcio server its own keep-alive timeout.
 
-grpcio has one timeout for all connections of a server. But an agent that falls silent must be found within
-seconds, while a user's program may pause for minutes. So GrpcioServer has grpcio ping often and wait long,
-and this module closes the connections that are overdue. grpcio does not expose its sockets, so they are found
-among the descriptors of the process, and the kernel says when each last received data.
+grpcio has one timeout for all connections of a server. But a node agent that stops responding must be
+detected within seconds, while a user's program may pause for minutes. So GrpcioServer configures grpcio to
+ping often and wait long, and this module closes the connections that are overdue. grpcio does not expose its
+sockets, so they are found among the process's file descriptors, and the kernel reports when each socket last
+received data.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from orchestra.base.system.process_sockets import Endpoint, duplicate, endpoint_
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.
 _TCP_INFO: Final = struct.Struct("=52xI")
-# After the timeout, how often it checks whether the machine of a paused peer is still there.
+# After the timeout, how often to check that a paused peer's kernel still acknowledges TCP segments.
 _RECHECK_SECONDS: Final = 5.0
 
 
@@ -52,15 +53,15 @@ class _Connection:
                 connected.shutdown(socket.SHUT_RDWR)
 
 
-class Liveness:
-    """Watches the connections of one server for as long as they have streaming calls."""
+class KeepaliveMonitor:
+    """Enforces keep-alive timeouts on the connections of one server, as long as they have streaming calls."""
 
     def __init__(self) -> None:
         self._connections: dict[tuple[Endpoint, Keepalive], _Connection] = {}
 
     @contextlib.contextmanager
     def watching(self, address: str, keepalive: Keepalive) -> Iterator[None]:
-        """Applies `keepalive` to the connection from HOST:PORT during the block, unless it is no TCP."""
+        """Applies `keepalive` to the connection from HOST:PORT during the block. Ignores Unix sockets."""
         host, _, port = address.rpartition(":")
         if address.startswith("unix") or not port.isdecimal():
             yield

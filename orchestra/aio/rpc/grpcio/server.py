@@ -1,4 +1,7 @@
-"""GrpcioServer: a grpc.aio server behind the contract."""
+"""Adapts a `grpc.aio` server to the interfaces `EngineServer` and `Context` of `rpc.contract`.
+
+It is used instead of our own HTTP/2 server when ORCHESTRA_RPC_ENGINE=grpcio is set. It does not support TLS.
+"""
 
 import asyncio
 import contextlib
@@ -9,16 +12,16 @@ from urllib.parse import unquote
 import grpc
 import grpc.aio
 
-from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Code, Metadata, Method, Origin, Tls
+from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Code, Metadata, Method, RequestOrigin, Tls
 from orchestra.aio.rpc.grpcio.arguments import server_arguments
 from orchestra.aio.rpc.grpcio.errors import STATUS_CODES
-from orchestra.aio.rpc.grpcio.liveness import Liveness
+from orchestra.aio.rpc.grpcio.liveness import KeepaliveMonitor
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import UsageError
 
-# How long grpcio itself waits for the answer to a ping if peers may pause. `Liveness` decides sooner.
+# grpcio's own ping timeout if peers may pause. KeepaliveMonitor closes dead connections much sooner.
 _PAUSE_MS_MAX: Final = 3_600_000
-# By whether a method streams its requests, and its responses.
+# The key is (streams requests, streams responses).
 _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
     (False, False): grpc.unary_unary_rpc_method_handler,
     (False, True): grpc.unary_stream_rpc_method_handler,
@@ -28,7 +31,7 @@ _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
 
 
 class GrpcioServer:
-    """A server that implements contract.Server with grpc.aio. `methods` maps each path to its method."""
+    """A gRPC server on grpc.aio. `methods` maps each path to its method."""
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class GrpcioServer:
 
     @property
     def accepted(self) -> int:
-        """Always 0: grpcio does not show its connections."""
+        """Always 0, because grpcio does not expose its connections."""
         return 0
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
@@ -65,7 +68,7 @@ class GrpcioServer:
         return port
 
     def renew_tls(self, tls: Tls) -> None:
-        raise UsageError("a server that has started on grpcio cannot take up TLS: restart it")
+        raise UsageError("a server that has started on grpcio cannot switch to TLS: restart it")
 
     async def stop(self, grace_seconds: float) -> None:
         await self._server.stop(grace_seconds)
@@ -73,37 +76,36 @@ class GrpcioServer:
 
 class _Handlers(grpc.GenericRpcHandler):
     def __init__(self, methods: Mapping[str, Method], keepalive: Keepalive) -> None:
-        liveness = Liveness() if keepalive.allows_pauses else None
+        monitor = KeepaliveMonitor() if keepalive.allows_pauses else None
         self._handlers = {
-            path: _handler(method, liveness, method.keepalive or keepalive)
-            for path, method in methods.items()
+            path: _handler(method, monitor, method.keepalive or keepalive) for path, method in methods.items()
         }
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         return self._handlers.get(handler_call_details.method)
 
 
-def _handler(method: Method, liveness: Liveness | None, keepalive: Keepalive) -> Any:
+def _handler(method: Method, monitor: KeepaliveMonitor | None, keepalive: Keepalive) -> Any:
     def watching(call: _ServedCall) -> contextlib.AbstractContextManager[None]:
-        if liveness is None or not (method.streams_requests or method.streams_responses):
+        if monitor is None or not (method.streams_requests or method.streams_responses):
             return contextlib.nullcontext()
-        return liveness.watching(call.peer(), keepalive)
+        return monitor.watching(call.peer(), keepalive)
 
-    async def behave(request: Any, context: Any) -> Any:
+    async def handle(request: Any, context: Any) -> Any:
         call = _ServedCall(context)
         try:
             with watching(call):
-                return await method.behave(call if method.streams_requests else request, call)
+                return await method.handler(call if method.streams_requests else request, call)
         except Aborted:
-            # grpc.aio has sent the status, and looks for that when this returns.
+            # grpc.aio has already sent the status, and ignores the return value.
             return None
 
     make = _MAKE_HANDLER[method.streams_requests, method.streams_responses]
-    return make(behave, method.decode, _serializer(method.encode))
+    return make(handle, method.decode, _serializer(method.encode))
 
 
 def _serializer(encode: Callable[[Any], bytes] | None) -> Callable[[Any], bytes] | None:
-    """A serializer that also accepts encoded messages."""
+    """Returns a serializer that passes `bytes` through unchanged."""
     if encode is None:
         return None
 
@@ -116,11 +118,11 @@ def _serializer(encode: Callable[[Any], bytes] | None) -> Callable[[Any], bytes]
 class _ServedCall:
     """A handler's view of one call, which implements contract.Context and iterates over the requests."""
 
-    __slots__ = ("_begun", "_context")
+    __slots__ = ("_context", "_has_sent_headers")
 
     def __init__(self, context: Any) -> None:
         self._context = context
-        self._begun = False
+        self._has_sent_headers = False
 
     def invocation_metadata(self) -> Metadata:
         return tuple((key, value) for key, value in self._context.invocation_metadata() or ())
@@ -134,20 +136,20 @@ class _ServedCall:
         return address if kind.startswith("ip") else f"{kind}:{address}"
 
     def peer_certificate(self) -> None:
-        """None: this engine's servers have no TLS."""
+        """Returns None, because this server does not support TLS."""
 
-    def origin(self) -> Origin:
-        return Origin()
+    def origin(self) -> RequestOrigin:
+        return RequestOrigin()
 
     def trailing_metadata(self) -> Metadata:
         return tuple((key, value) for key, value in self._context.trailing_metadata() or ())
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
-        """Sends the headers to the end, even if the task is cancelled meanwhile.
+        """Sends the headers, and finishes doing so even if the task is cancelled meanwhile.
 
         gRPC cannot send a status while the headers are being sent: the caller would never get one.
         """
-        self._begun = True
+        self._has_sent_headers = True
         sending = asyncio.ensure_future(self._context.send_initial_metadata(metadata))
         try:
             await asyncio.shield(sending)
@@ -155,7 +157,7 @@ class _ServedCall:
             await asyncio.gather(sending, return_exceptions=True)
             raise
         except grpc.aio.BaseError as error:
-            raise _ended() from error
+            raise _call_ended_error() from error
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
         self._context.set_trailing_metadata(metadata)
@@ -173,25 +175,25 @@ class _ServedCall:
         try:
             message = await self._context.read()
         except grpc.aio.BaseError as error:
-            raise _ended() from error
+            raise _call_ended_error() from error
         return EOF if message is grpc.aio.EOF else message
 
     async def write(self, message: Any) -> None:
-        if not self._begun:
+        if not self._has_sent_headers:
             await self.send_initial_metadata(())
         try:
             await self._context.write(message)
         except grpc.aio.BaseError as error:
-            raise _ended() from error
+            raise _call_ended_error() from error
 
     async def abort(self, code: Code, details: str = "", trailing_metadata: Metadata = ()) -> NoReturn:
         try:
             await self._context.abort(STATUS_CODES[code], details, trailing_metadata=trailing_metadata)
         except grpc.aio.BaseError:
-            # Raised when the status was sent, and when the call had ended before.
+            # grpc.aio raises this both after it has sent the status, and if the call had already ended.
             raise Aborted(code) from None
         raise AssertionError("abort returned")
 
 
-def _ended() -> CallError:
+def _call_ended_error() -> CallError:
     return CallError(Code.CANCELLED, "the call has ended")

@@ -1,4 +1,10 @@
-"""Accepted connections until they can carry calls: the first byte tells TLS from plain text."""
+"""Detects the protocol of a server's new connections, and runs their TLS handshakes.
+
+`Http2Server` has one `Acceptor`, which creates a `PendingConnection` for each accepted socket. The first
+bytes show whether the client uses TLS, HTTP/2 or HTTP/1. Handshakes are queued and time-sliced, so that a
+thousand clients that connect at once do not block the event loop. The socket is then handed to the protocol
+object that serves it.
+"""
 
 import asyncio
 import re
@@ -21,103 +27,118 @@ log = get_logger("rpc")
 # The first byte of a TLS connection; HTTP/2 without TLS begins with "P". Source: RFC 8446 §5.1.
 _TLS: Final = 0x16
 _HTTP1_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /")
-# Between two lines of the log about the same cause.
+# The shortest time between two log lines about the same reason for a refusal.
 _LOG_SECONDS: Final = 10.0
-# Each half of a handshake takes one to three milliseconds.
-_TURN_SECONDS: Final = 0.006
-# With more connections than this, the buffers of each further one stay small.
-_ROOMY_CONNECTIONS: Final = 256
-# Connections that are taken from the kernel's queue in one turn, while fewer than so many handshakes run.
+# The time for handshakes in one event loop iteration. Each of a handshake's two steps takes 1 to 3 ms.
+_HANDSHAKE_BUDGET_SECONDS: Final = 0.006
+# With more connections than this, each further TLS connection uses small buffers.
+_LARGE_BUFFER_CONNECTIONS_MAX: Final = 256
+# How many additional connections are taken from the kernel's queue in one event loop iteration. That happens
+# only while fewer than _EAGER_HANDSHAKES connections are pending.
 _ACCEPTS_AT_ONCE: Final = 16
-_EAGER_HANDSHAKES: Final = HANDSHAKES_MAX // 4
+_EAGER_ACCEPT_PENDING_MAX: Final = HANDSHAKES_MAX // 4
 
 
 class Acceptor:
-    """Makes the protocols of accepted connections.
+    """Creates a PendingConnection for each socket, limits their number, and schedules their handshakes.
 
-    make: the protocol of a connection that can carry calls. tls: None: without. Raises: UsageError.
-    connections: the established ones. Bound: connections_max, handshakes included. At most HANDSHAKES_MAX
-    handshakes run at a time, each for HANDSHAKE_MS_MAX from its turn on; a new one closes the oldest.
+    At most HANDSHAKES_MAX connections are pending at a time, and a further one evicts the oldest. Each has
+    HANDSHAKE_MS_MAX for its handshake, not counting the time that its ClientHello waits in the queue.
     """
 
     def __init__(
         self,
-        make: Callable[[], asyncio.Protocol],
+        make_http2: Callable[[], asyncio.Protocol],
         tls: Tls | None,
         connections: Sized,
         connections_max: int,
-        make_room: Callable[[], bool] = bool,
-        http1: Callable[[], asyncio.Protocol] | None = None,
+        make_room: Callable[[], bool] | None = None,
+        make_http1: Callable[[], asyncio.Protocol] | None = None,
     ) -> None:
-        """Prepares to accept connections, and to hand each to a protocol that `make` creates.
+        """Prepares to accept connections.
 
-        `make_room` closes an established connection that matters less than a new one, if there is one.
-        `http1` creates the protocol for a connection that speaks HTTP/1.
+        make_http2, make_http1: create the protocol object that serves a connection. Without `make_http1`,
+        only
+            HTTP/2 is served.
+        tls: None for plain text only.
+        connections: the server's established connections. Only their number is used.
+        connections_max: the limit for established and pending connections together.
+        make_room: closes an established connection that matters less than a new one, and returns whether it
+        did.
+        Raises: UsageError for unusable certificates.
         """
-        self.http1 = http1
-        self.make_room = make_room
-        # It takes a connection and its first bytes away to another process, if it returns true.
+        self.make_http1 = make_http1
+        self.make_room = make_room or (lambda: False)
+        # If set, it is offered each connection with its first bytes. It returns True if it has passed the
+        # connection to another process.
         self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
-        # TLS handshakes that have yet to begin.
-        self.waiting: dict[Arrival, bytes] = {}
-        # The clients' answers in handshakes that have begun. They come first.
-        self.answered: dict[Arrival, bytes] = {}
-        self._is_working = False
-        self.make = make
+        # The queue of connections whose TLS handshake has not begun, with the received ClientHello.
+        self.new_handshakes: dict[PendingConnection, bytes] = {}
+        # The queue of begun handshakes for which the client has sent more data. It has priority.
+        self.begun_handshakes: dict[PendingConnection, bytes] = {}
+        # Whether `_run_handshakes` is scheduled.
+        self._is_scheduled = False
+        self.make_http2 = make_http2
         self._connections = connections
         self._connections_max = connections_max
         self.context: ssl.SSLContext | None = None
         self.allows_plain_text = True
-        # In the order of their arrival.
-        self.arrivals: dict[Arrival, None] = {}
+        # An ordered set of the pending connections, oldest first.
+        self.pending: dict[PendingConnection, None] = {}
         self.is_closed = False
+        # The number of connections accepted so far.
         self.accepted = 0
+        # The tasks that create transports for the sockets which `_accept_more` has accepted.
         self._adopting: set[asyncio.Task[None]] = set()
-        # When a cause was last logged, and how often it has occurred since.
+        # For each reason for a refusal: when it was last logged, and how often it has occurred since.
         self._refusals: dict[str, tuple[float, int]] = {}
         if tls is not None:
             self.renew(tls)
 
     def renew(self, tls: Tls) -> None:
-        """Takes other settings for new connections. Raises: UsageError, and keeps the present ones."""
+        """Changes the TLS settings for new connections.
+
+        Raises: UsageError, and then keeps the old settings.
+        """
         # Imported here, so that servers without TLS do not load it.
         from orchestra.aio.rpc.http2.certificates import serve_web_clients, server_context
 
         self.context = server_context(tls)
-        if self.http1 is not None:
+        if self.make_http1 is not None:
             serve_web_clients(self.context)
         self.allows_plain_text = tls.allows_plain_text
 
     @property
     def is_full(self) -> bool:
         """Whether another connection would be one too many."""
-        return len(self.arrivals) >= min(HANDSHAKES_MAX, self._connections_max - len(self._connections))
+        return len(self.pending) >= min(HANDSHAKES_MAX, self._connections_max - len(self._connections))
 
     @property
-    def is_crowded(self) -> bool:
+    def needs_small_buffers(self) -> bool:
         """Whether there are so many connections that their memory matters more than their speed."""
-        return len(self._connections) > _ROOMY_CONNECTIONS
+        return len(self._connections) > _LARGE_BUFFER_CONNECTIONS_MAX
 
     def accept(self) -> asyncio.Protocol:
-        """The protocol of a connection that is being accepted."""
+        """Returns the protocol object for a newly accepted connection. asyncio calls this as a factory."""
         self.accepted += 1
-        return Arrival(self)
+        return PendingConnection(self)
 
     def accept_at(self, listener: socket.socket) -> asyncio.Protocol:
-        """Does what `accept` does, and then takes the further connections that wait at a socket.
+        """Works like `accept`, and also accepts further connections that wait at the listening socket.
 
-        uvloop accepts one in each turn, so a busy master would need ten seconds for a thousand agents.
+        uvloop accepts only one connection in each iteration, so a busy server would need ten seconds for a
+        thousand clients.
         """
         asyncio.get_running_loop().call_soon(self._accept_more, listener)
         return self.accept()
 
     def _accept_more(self, listener: socket.socket) -> None:
-        room = min(_EAGER_HANDSHAKES, self._connections_max - len(self._connections))
-        for _ in range(min(_ACCEPTS_AT_ONCE, room - len(self.arrivals) - len(self._adopting))):
+        room = min(_EAGER_ACCEPT_PENDING_MAX, self._connections_max - len(self._connections))
+        for _ in range(min(_ACCEPTS_AT_ONCE, room - len(self.pending) - len(self._adopting))):
             try:
                 connected, _ = listener.accept()
             except OSError:
-                # None waits. Any other error meets the loop's own next attempt too.
+                # No connection is waiting. The event loop's own next accept will meet any other error too.
                 return
             task = asyncio.get_running_loop().create_task(self._adopt(connected))
             self._adopting.add(task)
@@ -130,29 +151,33 @@ class Acceptor:
             # The client has gone already.
             connected.close()
 
-    def shake_hands_soon(self, arrival: "Arrival", data: bytes, *, has_begun: bool = False) -> None:
-        """Handshakes take turns with other work: a thousand at once would stall a leader for seconds."""
-        line = self.answered if has_begun else self.waiting
-        line[arrival] = line.get(arrival, b"") + data
-        if not self._is_working:
-            self._is_working = True
-            asyncio.get_running_loop().call_soon(self._take_turn)
+    def queue_handshake(self, pending: "PendingConnection", data: bytes, *, has_begun: bool = False) -> None:
+        """Queues a connection's handshake data, which `_run_handshakes` processes in a later iteration."""
+        queue = self.begun_handshakes if has_begun else self.new_handshakes
+        queue[pending] = queue.get(pending, b"") + data
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run_handshakes)
 
-    def _take_turn(self) -> None:
-        until = perf_counter() + _TURN_SECONDS
+    def _run_handshakes(self) -> None:
+        """Runs queued handshake steps for one time slice, and schedules itself again if some remain."""
+        until = perf_counter() + _HANDSHAKE_BUDGET_SECONDS
         try:
-            while line := self.answered or self.waiting:
-                arrival = next(iter(line))
-                arrival.begin(line.pop(arrival))
+            while queue := self.begun_handshakes or self.new_handshakes:
+                pending = next(iter(queue))
+                pending.begin(queue.pop(pending))
                 if perf_counter() >= until:
                     break
         finally:
-            self._is_working = bool(self.answered or self.waiting)
-            if self._is_working:
-                asyncio.get_running_loop().call_soon(self._take_turn)
+            self._is_scheduled = bool(self.begun_handshakes or self.new_handshakes)
+            if self._is_scheduled:
+                asyncio.get_running_loop().call_soon(self._run_handshakes)
 
-    def refused(self, transport: asyncio.Transport, why: str) -> None:
-        """Logs a refusal. Anyone can cause any number of them, so it logs each cause once in a while."""
+    def log_refusal(self, transport: asyncio.Transport, why: str) -> None:
+        """Logs a refused connection.
+
+        Any client can cause many, so each reason is logged only once in a while.
+        """
         now = asyncio.get_running_loop().time()
         last, count = self._refusals.get(why, (-_LOG_SECONDS, 0))
         if now - last < _LOG_SECONDS:
@@ -167,21 +192,21 @@ class Acceptor:
         )
 
     def close(self) -> None:
-        """Disconnects those that carry no calls yet."""
+        """Closes all pending connections, and refuses further ones."""
         self.is_closed = True
-        for arrival in tuple(self.arrivals):
-            arrival.abort()
+        for pending in tuple(self.pending):
+            pending.abort()
 
 
-class Arrival(asyncio.Protocol):
-    """An accepted connection, until its first byte has arrived and its TLS handshake has ended."""
+class PendingConnection(asyncio.Protocol):
+    """The protocol object of a new connection, until its first bytes and any TLS handshake are handled."""
 
     def __init__(self, acceptor: Acceptor, first: bytes = b"") -> None:
-        """`first` is what another process has read from the connection."""
+        """`first` holds the bytes that another process has already read from the connection."""
         self._acceptor = acceptor
         self._first = first
         self._transport: Any = None
-        # Its TLS, from the beginning of the handshake to its end.
+        # The TLS layer, but only while the handshake runs.
         self._tls: asyncio.Protocol | None = None
         self._timer: asyncio.TimerHandle | None = None
 
@@ -191,14 +216,14 @@ class Arrival(asyncio.Protocol):
         if acceptor.is_closed:
             self._transport.abort()
             return
-        if acceptor.is_full and (len(acceptor.arrivals) >= HANDSHAKES_MAX or not acceptor.make_room()):
-            if acceptor.arrivals:
-                next(iter(acceptor.arrivals)).refuse("too many clients are connecting")
+        if acceptor.is_full and (len(acceptor.pending) >= HANDSHAKES_MAX or not acceptor.make_room()):
+            if acceptor.pending:
+                next(iter(acceptor.pending)).refuse("too many clients are connecting")
             else:
-                acceptor.refused(self._transport, "too many connections are open: check `ulimit -Hn`")
+                acceptor.log_refusal(self._transport, "too many connections are open: check `ulimit -Hn`")
                 self._transport.abort()
                 return
-        acceptor.arrivals[self] = None
+        acceptor.pending[self] = None
         self._start_timer()
         if self._first:
             self.data_received(self._first)
@@ -206,22 +231,23 @@ class Arrival(asyncio.Protocol):
     def _start_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_later(HANDSHAKE_MS_MAX / 1000, self._time_is_up)
+        self._timer = asyncio.get_running_loop().call_later(HANDSHAKE_MS_MAX / 1000, self._on_timeout)
 
-    def _time_is_up(self) -> None:
-        # The time in which a hello waits for its turn is not the client's.
-        if self not in self._acceptor.waiting:
+    def _on_timeout(self) -> None:
+        # The time that a ClientHello waits in our queue does not count against the client.
+        if self not in self._acceptor.new_handshakes:
             self.refuse("it has not finished its handshake in time")
 
     def data_received(self, data: bytes) -> None:
         acceptor = self._acceptor
         if self._tls is not None:
-            # The end of the connection must not overtake this.
+            # Pause, so that an end-of-file cannot be handled before this queued data.
             self._transport.pause_reading()
-            acceptor.shake_hands_soon(self, data, has_begun=True)
+            acceptor.queue_handshake(self, data, has_begun=True)
             return
-        if self in acceptor.waiting:
-            # A hello in several parts. Until here the socket is read, to hear of a client that gives up.
+        if self in acceptor.new_handshakes:
+            # The ClientHello comes in several reads. Reading went on until now to notice a client that gives
+            # up.
             self._transport.pause_reading()
         elif acceptor.divert is not None and acceptor.divert(self._transport, data):
             self.abort()
@@ -229,10 +255,10 @@ class Arrival(asyncio.Protocol):
         elif data[0] != _TLS or acceptor.context is None:
             self.begin(data)
             return
-        acceptor.shake_hands_soon(self, data)
+        acceptor.queue_handshake(self, data)
 
     def begin(self, data: bytes) -> None:
-        """Hands the connection and its first bytes to its protocol, or takes the next step of a handshake."""
+        """Hands the connection and its first bytes to its protocol object, or runs a TLS handshake step."""
         transport = self._transport
         acceptor = self._acceptor
         if transport.is_closing():
@@ -241,22 +267,25 @@ class Arrival(asyncio.Protocol):
         if self._tls is not None:
             self._tls.data_received(data)
             return
-        protocol: Any = acceptor.http1() if acceptor.http1 and _HTTP1_REQUEST.match(data) else acceptor.make()
+        if acceptor.make_http1 and _HTTP1_REQUEST.match(data):
+            protocol = acceptor.make_http1()
+        else:
+            protocol = acceptor.make_http2()
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
 
             self._start_timer()
             self._tls = tls = TlsTransport(
-                protocol, acceptor.context, settled=self._settled, http1=acceptor.http1,
-                is_thrifty=acceptor.is_crowded,
+                protocol, acceptor.context, on_handshake_done=self._finish, make_http1=acceptor.make_http1,
+                use_small_buffers=acceptor.needs_small_buffers,
             )  # fmt: skip
             tls.connection_made(transport)
             tls.data_received(data)
             return
         if acceptor.allows_plain_text:
-            self._settled("" if data[0] != _TLS else "it uses TLS, and this port has none")
+            self._finish("" if data[0] != _TLS else "it uses TLS, and this port has none")
         else:
-            self._settled("it does not use TLS, which this port requires")
+            self._finish("it does not use TLS, which this port requires")
             transport.close()
             return
         transport.set_protocol(protocol)
@@ -266,29 +295,29 @@ class Arrival(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         if self._tls is not None:
             self._tls.connection_lost(error)
-        # Whoever only looks whether the port is open need not be logged.
-        self._settled("")
+        # Nothing is logged, because the client may only have checked whether the port is open.
+        self._finish("")
 
-    def _settled(self, why: str) -> None:
-        """The connection can carry calls, or why not."""
-        if self not in self._acceptor.arrivals:
+    def _finish(self, why: str) -> None:
+        """Ends the pending state. `why` is the reason for a refusal, which is logged, or else ""."""
+        if self not in self._acceptor.pending:
             return
-        del self._acceptor.arrivals[self]
-        self._acceptor.waiting.pop(self, None)
-        self._acceptor.answered.pop(self, None)
+        del self._acceptor.pending[self]
+        self._acceptor.new_handshakes.pop(self, None)
+        self._acceptor.begun_handshakes.pop(self, None)
         tls, self._tls = self._tls, None
         if tls is not None:
             self._transport.set_protocol(tls)
         if self._timer is not None:
             self._timer.cancel()
         if why:
-            self._acceptor.refused(self._transport, why)
+            self._acceptor.log_refusal(self._transport, why)
 
     def refuse(self, why: str) -> None:
-        """Disconnects."""
-        self._settled(why)
+        """Closes the connection, and logs the reason."""
+        self._finish(why)
         self._transport.abort()
 
     def abort(self) -> None:
-        """Disconnects, without a word in the log."""
+        """Closes the connection without logging anything."""
         self.refuse("")

@@ -1,4 +1,8 @@
-"""TLS settings as the standard library takes them, and its errors in an operator's words."""
+"""Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
+
+Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
+certificate. In the error messages, "it" is the peer, because they are shown after the peer's address.
+"""
 
 import hashlib
 import os
@@ -20,14 +24,15 @@ _MFD_CLOEXEC: Final = 1
 # For TLS 1.2, whose other ciphers HTTP/2 prohibits. Source: RFC 9113 §9.2.2, appendix A.
 _CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
 
-# What OpenSSL finds wrong with a certificate. Others are words of its own. Source: openssl/x509_vfy.h.
-_UNVERIFIED: Final[Mapping[int, str]] = {
+# Messages for OpenSSL's verification error codes. Other codes use OpenSSL's own text. Source:
+# openssl/x509_vfy.h.
+_VERIFICATION_ERRORS: Final[Mapping[int, str]] = {
     **dict.fromkeys((18, 19, 20, 21), f"{causes.UNTRUSTED} (unknown authority)"),
-    **dict.fromkeys((62, 64), causes.ANOTHER_ADDRESS),
+    **dict.fromkeys((62, 64), causes.WRONG_HOSTNAME),
     9: "its certificate is not valid yet",
     10: "its certificate has expired",
 }
-# The alerts by which the other end refuses a certificate, or the lack of one. Source: RFC 8446 §6.2.
+# The TLS alerts with which the peer rejects our certificate, or the lack of one. Source: RFC 8446 §6.2.
 _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
     "ALERT_BAD_CERTIFICATE": "bad certificate",
     "ALERT_CERTIFICATE_EXPIRED": "certificate expired",
@@ -39,44 +44,46 @@ _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
 }
 
 _VERIFIED_MAX: Final = 4096
-# A client of TLS 1.2 may resume a session, which keeps its certificate but not the chain. So each context
-# remembers the authorities of the certificates that it has verified last, by their hashes.
+# A TLS 1.2 client may resume a session, which keeps its certificate but not the verified chain. So for each
+# context, this LRU cache maps the SHA-256 of recently verified certificates to their authorities.
 _verified: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictionary()
 
 
 def server_context(tls: Tls) -> ssl.SSLContext:
-    """For a server's connections. Raises: UsageError for a certificate that cannot be used."""
+    """Returns a context for a server. Raises: UsageError for a certificate that cannot be used."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, tls)
     load_certificate(context, tls)
     if tls.authorities:
         _load_authorities(context, tls.authorities)
         context.verify_mode = ssl.CERT_REQUIRED if tls.requires_client else ssl.CERT_OPTIONAL
-    # Tickets to resume sessions take time in each handshake, and no client of ours uses one.
+    # Session tickets cost time in each handshake, and none of our clients uses them.
     context.num_tickets = 0
     return context
 
 
 def serve_web_clients(context: ssl.SSLContext) -> None:
-    """Lets a server's context take HTTP/1.1 too, and TLS 1.2, as kube-apiserver does."""
+    """Makes a server's context accept HTTP/1.1 and TLS 1.2 too, as kube-apiserver does."""
     context.set_alpn_protocols([ALPN, "http/1.1"])
     context.minimum_version = ssl.TLSVersion.TLSv1_2
 
 
-# Agents and masters open a new channel for each attempt, and a context takes milliseconds to make.
+# Cached, because callers open a new channel for each attempt to connect, and creating a context takes
+# milliseconds.
 @lru_cache(maxsize=1024)
 def client_context(tls: Tls) -> ssl.SSLContext:
-    """For a client's connections. Raises: UsageError for certificates that cannot be used."""
+    """Returns a shared context for a client. Raises: UsageError for certificates that cannot be used."""
     return new_client_context(tls)
 
 
 def new_client_context(tls: Tls) -> ssl.SSLContext:
-    """Returns a context as `client_context` does, which its caller may change."""
+    """Works like `client_context`, but returns a new context, which the caller may change."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, tls)
     if tls.authorities or tls.server_name:
         _load_authorities(context, tls.authorities)
     else:
         context.load_default_certs()
-    # A user may be named like the cluster.
+    # Within a cluster, never match the Common Name: a user's certificate has the user's name there, which
+    # could equal the servers' name.
     context.hostname_checks_common_name = not tls.server_name
     if tls.certificate or tls.key:
         load_certificate(context, tls)
@@ -92,15 +99,16 @@ def _context(protocol: int, tls: Tls) -> ssl.SSLContext:
     context.set_alpn_protocols([ALPN])
     # Source: RFC 9113 §9.2.1.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
-    # As in Go: who trusts an intermediate authority need not trust the one above it.
+    # As in Go, trusting an intermediate CA is enough, without the root CA above it.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 
 def file_in_memory() -> int:
+    """Returns the file descriptor of a new, anonymous file in memory. It works only on Linux."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("certificate")  # noqa: TID251
-    # conda's Python lacks it. Others are spared the time that this import takes.
+    # conda's Python lacks `os.memfd_create`. The import is here so that other Pythons do not pay for it.
     import ctypes
 
     fd: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"certificate", _MFD_CLOEXEC)
@@ -113,7 +121,8 @@ def file_in_memory() -> int:
 def _as_file(data: bytes) -> Iterator[str]:
     """Yields the path of a file with this content. On Linux it is in memory, so that no key reaches a disk.
 
-    Elsewhere it is in a private folder during the block. A client's key has come from a file anyway.
+    On other systems it is in a private temporary folder during the block. Only clients run there, and their
+    keys come from a file anyway.
     """
     if IS_LINUX and os.path.isdir("/proc/self/fd"):
         with open(file_in_memory(), "wb", buffering=0) as file:
@@ -123,17 +132,18 @@ def _as_file(data: bytes) -> Iterator[str]:
     import tempfile
 
     with tempfile.TemporaryDirectory(prefix="orchestra-") as folder:
-        with open(path := os.path.join(folder, "client.pem"), "wb", buffering=0) as file:
+        path = os.path.join(folder, "client.pem")
+        with open(path, "wb", buffering=0) as file:
             file.write(data)
         yield path
 
 
 def load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
-    """Makes a context show a certificate. Raises: UsageError."""
-    # The standard library takes files only.
+    """Loads the certificate and key of `tls` into a context. Raises: UsageError."""
+    # The standard library can load them only from a file.
     with _as_file(tls.certificate + b"\n" + tls.key) as path:
         try:
-            # An empty password: OpenSSL would ask the terminal for one.
+            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
             context.load_cert_chain(path, password="")
         except ssl.SSLError as error:
             raise UsageError(
@@ -152,17 +162,20 @@ def _load_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
         ) from None
 
 
-def authority_of(connection: Any) -> bytes | None:
-    """The trusted certificate that the other end's leads to, as DER. connection: an ssl.SSLObject."""
-    if connection.version() != "TLSv1.2" or not (certificate := connection.getpeercert(binary_form=True)):
+def authority_of(connection: ssl.SSLObject) -> bytes | None:
+    """Returns the trusted CA certificate at the end of the peer's chain as DER, or else None."""
+    if connection.version() != "TLSv1.2":
         return _end_of_chain(connection)
-    known = _verified.setdefault(connection.context, {})
+    certificate = connection.getpeercert(binary_form=True)
+    if not certificate:
+        return _end_of_chain(connection)
+    cache = _verified.setdefault(connection.context, {})
     key = hashlib.sha256(certificate).digest()
-    before = known.pop(key, None)
-    if authority := _end_of_chain(connection) or before:
-        known[key] = authority
-        if len(known) > _VERIFIED_MAX:
-            del known[next(iter(known))]
+    cached_authority = cache.pop(key, None)
+    if authority := _end_of_chain(connection) or cached_authority:
+        cache[key] = authority
+        if len(cache) > _VERIFIED_MAX:
+            del cache[next(iter(cache))]
     return authority
 
 
@@ -175,13 +188,13 @@ def _end_of_chain(connection: Any) -> bytes | None:
 
 
 def cause_of(error: ssl.SSLError, *, server_side: bool) -> str:
-    """Why TLS with the other end, "it", has failed."""
+    """Returns a message that explains why TLS with the peer has failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return _UNVERIFIED.get(error.verify_code) or f"{causes.UNTRUSTED} ({error.verify_message})"
+        return _VERIFICATION_ERRORS.get(error.verify_code) or f"{causes.UNTRUSTED} ({error.verify_message})"
     name = (error.reason or "").upper()
     for alert, reason in _CERTIFICATE_ALERTS.items():
         if alert in name:
-            what = causes.NOT_TRUSTING if server_side else causes.NO_CERTIFICATE
+            what = causes.SERVER_NOT_TRUSTED if server_side else causes.NO_CERTIFICATE
             return f"{what} ({reason})"
     if "DID_NOT_RETURN_A_CERTIFICATE" in name:
         return "it has no certificate"

@@ -1,4 +1,8 @@
-"""Http2Channel: the channel of Orchestra's own engine."""
+"""The client channel of Orchestra's own gRPC implementation. It implements `rpc.contract.Channel`.
+
+`open_channel` creates it. The channel connects and reconnects, with back-off, and starts a `ClientCall` on
+its current `ClientConnection` for each call.
+"""
 
 import asyncio
 import socket
@@ -14,7 +18,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Tls
 from orchestra.aio.rpc.http2.client_call import ClientCall, ClientMethod
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
-from orchestra.aio.rpc.http2.link import Refusal
+from orchestra.aio.rpc.http2.link import ExplainedConnectionError
 from orchestra.aio.rpc.http2.sockets import dial
 from orchestra.aio.rpc.limits import (
     CLIENT_KEEPALIVE,
@@ -30,14 +34,14 @@ if TYPE_CHECKING:
     import ssl
 
 _USER_AGENT: Final = "orchestra"
-# What a name or a port that cannot be raises.
-_IMPOSSIBLE: Final = (ValueError, TypeError, OverflowError)
+# The exceptions that the socket functions raise for a malformed host name or port.
+_BAD_ADDRESS_ERRORS: Final = (ValueError, TypeError, OverflowError)
 
 
 class Http2Channel:
     """A connection to one server, opened by the first call and opened again after it is lost.
 
-    After a failed attempt to connect, calls fail with its cause until the next one is due.
+    After a failed attempt to connect, calls fail at once with the same error until the back-off has passed.
     Raises: UsageError for TLS certificates that cannot be used.
     """
 
@@ -49,25 +53,35 @@ class Http2Channel:
         request_bytes_max: int = REQUEST_BYTES_MAX,
         tls: Tls | None = None,
     ) -> None:
-        self._server_name, self._check = (tls.server_name, tls.check) if tls else ("", None)
-        self._link: ClientConnection | None = None
+        self._server_name = tls.server_name if tls else ""
+        self._check = tls.check if tls else None
+        # The most recent connection, which may have been closed since.
+        self._connection: ClientConnection | None = None
         self.target = target
         self.request_bytes_max = request_bytes_max
         self._keepalive = keepalive
         self._tls = None if tls is None else _tls_context(tls)
         self._connecting: asyncio.Task[ClientConnection] | None = None
         self._backoff = Backoff(RECONNECT_MS_MIN, RECONNECT_MS_MAX)
-        self._failed: CallError | None = None
+        # The error of the last attempt to connect, and the loop time before which there is no new attempt.
+        self._connect_error: CallError | None = None
         self._retry_at = 0.0
         self._closed = False
         self._authority = "localhost" if target.startswith("unix:") else target
+        # The calls that have not ended. Each call removes itself.
         self.calls: set[ClientCall] = set()
 
-    def _multi(
+    def _method_callable(
         self, streams: tuple[bool, bool], path: str, encode: Any, decode: Any
     ) -> Callable[..., ClientCall]:
-        head = heads.request_block(path, self._authority, b"https" if self._tls else b"http", _USER_AGENT)
-        return partial(self._call, ClientMethod(path, head, encode, decode, *streams))
+        """Returns the callable that starts calls of a method.
+
+        `streams` is (streams requests, streams responses).
+        """
+        fixed_headers = heads.fixed_request_block(
+            path, self._authority, b"https" if self._tls else b"http", _USER_AGENT
+        )
+        return partial(self._call, ClientMethod(path, fixed_headers, encode, decode, *streams))
 
     def unary_unary(
         self,
@@ -76,7 +90,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._multi((False, False), path, request_serializer, response_deserializer)
+        return self._method_callable((False, False), path, request_serializer, response_deserializer)
 
     def unary_stream(
         self,
@@ -85,7 +99,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._multi((False, True), path, request_serializer, response_deserializer)
+        return self._method_callable((False, True), path, request_serializer, response_deserializer)
 
     def stream_unary(
         self,
@@ -94,7 +108,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._multi((True, False), path, request_serializer, response_deserializer)
+        return self._method_callable((True, False), path, request_serializer, response_deserializer)
 
     def stream_stream(
         self,
@@ -103,7 +117,7 @@ class Http2Channel:
         response_deserializer: Any = None,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
-        return self._multi((True, True), path, request_serializer, response_deserializer)
+        return self._method_callable((True, True), path, request_serializer, response_deserializer)
 
     def _call(
         self,
@@ -119,44 +133,44 @@ class Http2Channel:
             call.fail(CallError(Code.CANCELLED, "the channel is closed", sent=False))
             return call
         self.calls.add(call)
-        if self._link is not None and self._link.takes_calls:
-            call.begin(self._link, request)
+        if self._connection is not None and self._connection.accepts_calls:
+            call.begin(self._connection, request)
         else:
             call.connect_first(request)
         return call
 
-    async def link(self) -> ClientConnection:
-        """An open connection. Raises: CallError."""
-        if self._link is not None and self._link.takes_calls:
-            return self._link
+    async def get_connection(self) -> ClientConnection:
+        """Returns a connection that accepts calls, and connects first if necessary. Raises: CallError."""
+        if self._connection is not None and self._connection.accepts_calls:
+            return self._connection
         loop = asyncio.get_running_loop()
         if self._connecting is None:
-            if self._failed is not None and loop.time() < self._retry_at:
-                raise self._failed.with_traceback(None)
+            if self._connect_error is not None and loop.time() < self._retry_at:
+                raise self._connect_error.with_traceback(None)
             self._connecting = loop.create_task(self._connect())
-            self._connecting.add_done_callback(self._connected)
-        # All that wait share the attempt, so none of them may cancel it.
+            self._connecting.add_done_callback(self._on_connect_done)
+        # All waiting calls share this attempt, so cancelling one of them must not cancel it.
         return await asyncio.shield(self._connecting)
 
-    def _connected(self, task: "asyncio.Task[ClientConnection]") -> None:
+    def _on_connect_done(self, task: "asyncio.Task[ClientConnection]") -> None:
         self._connecting = None
         if task.cancelled():
             return
         error = task.exception()
         if error is None:
-            self._link = task.result()
-            self._failed = None
+            self._connection = task.result()
+            self._connect_error = None
             self._backoff.reset()
         elif isinstance(error, CallError):
-            self._failed = error
+            self._connect_error = error
             self._retry_at = asyncio.get_running_loop().time() + self._backoff.next_ms() / 1000
 
     async def _connect(self) -> ClientConnection:
         loop = asyncio.get_running_loop()
-        link = ClientConnection(self._keepalive, with_tls=self._tls is not None)
+        connection = ClientConnection(self._keepalive, with_tls=self._tls is not None)
         transport: asyncio.Transport | None = None
         try:
-            protocol = link if self._tls is None else self._with_tls(link, self._tls)
+            protocol = connection if self._tls is None else self._with_tls(connection, self._tls)
             async with asyncio.timeout(self._keepalive.connect_ms / 1000):
                 if self.target.startswith("unix:"):
                     path = self.target.removeprefix("unix:")
@@ -164,63 +178,67 @@ class Http2Channel:
                 else:
                     dialled = await dial(*host_and_port(self.target))
                     transport, _ = await loop.create_connection(lambda: protocol, sock=dialled)
-                await link.ready
-        except (OSError, *_IMPOSSIBLE) as error:
-            _give_up(link, transport)
+                await connection.ready
+        except (OSError, *_BAD_ADDRESS_ERRORS) as error:
+            _abandon(connection, transport)
             raise CallError(Code.UNAVAILABLE, _cause(error), sent=False) from None
         except BaseException:
-            _give_up(link, transport)
+            _abandon(connection, transport)
             raise
-        return link
+        return connection
 
-    def _with_tls(self, link: ClientConnection, context: "ssl.SSLContext") -> asyncio.Protocol:
-        """The connection's protocol, with TLS below it."""
+    def _with_tls(self, connection: ClientConnection, context: "ssl.SSLContext") -> asyncio.Protocol:
+        """Returns the socket's protocol object, which runs TLS beneath the connection."""
         from orchestra.aio.rpc.http2.tls import TlsTransport
 
         name = "localhost" if self.target.startswith("unix:") else host_and_port(self.target)[0]
         return TlsTransport(
-            link, context, server_name=self._server_name or name, settled=link.settled, check=self._check
+            connection,
+            context,
+            server_name=self._server_name or name,
+            on_handshake_done=connection.on_handshake_done,
+            check=self._check,
         )
 
     async def connected(self) -> None:
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
         try:
-            await self.link()
+            await self.get_connection()
         except CallError as error:
             raise ConnectionRefusedError(f"cannot connect to {self.target}: {error.details}") from None
 
-    async def doubted(self) -> None:
-        """Returns once the server is silent although it was pinged, or the connection is lost."""
-        if self._link is not None:
-            await self._link.doubted()
+    async def wait_until_unresponsive(self) -> None:
+        """Returns once the server does not respond to pings, or the connection is lost."""
+        if self._connection is not None:
+            await self._connection.wait_until_unresponsive()
 
-    def keep_alive(self, keepalive: Keepalive) -> None:
-        """Changes the keep-alive, also that of an open connection."""
+    def set_keepalive(self, keepalive: Keepalive) -> None:
+        """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
-        if self._link is not None:
-            self._link.origin.keepalive = keepalive
+        if self._connection is not None:
+            self._connection.origin.keepalive = keepalive
 
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open."""
-        return self._link is not None and self._link.takes_calls
+        return self._connection is not None and self._connection.accepts_calls
 
     async def close(self) -> None:
-        """Ends all calls and the connection."""
+        """Cancels all calls, and closes the connection."""
         self._closed = True
         for call in tuple(self.calls):
             call.end(Code.CANCELLED, "the channel was closed")
         if self._connecting is not None:
             self._connecting.cancel()
             await asyncio.wait((self._connecting,))
-        if self._link is not None:
-            self._link.leave()
+        if self._connection is not None:
+            self._connection.close_when_idle()
 
     def __del__(self) -> None:
-        # The event loop would keep the connection of a channel that nobody has closed.
-        link = self._link
-        if link is not None and link.transport is not None and not link.loop.is_closed():
-            link.loop.call_soon_threadsafe(link.leave)
+        # If the channel was never closed, the event loop would keep its connection open forever.
+        connection = self._connection
+        if connection is not None and connection.transport is not None and not connection.loop.is_closed():
+            connection.loop.call_soon_threadsafe(connection.close_when_idle)
 
     async def __aenter__(self) -> Self:
         return self
@@ -236,22 +254,23 @@ def _tls_context(tls: Tls) -> "ssl.SSLContext":
     return client_context(tls)
 
 
-def _give_up(link: ClientConnection, transport: asyncio.Transport | None) -> None:
-    """Disconnects a connection that is not ready, and whose readiness nobody waits for any more."""
-    if not link.ready.cancel() and not link.ready.cancelled():
-        link.ready.exception()
+def _abandon(connection: ClientConnection, transport: asyncio.Transport | None) -> None:
+    """Closes a connection whose set-up has failed or was cancelled."""
+    # If `ready` already has an exception, retrieve it, so that asyncio does not log it.
+    if not connection.ready.cancel() and not connection.ready.cancelled():
+        connection.ready.exception()
     if transport is not None:
         transport.abort()
-    link.abort("the attempt was given up")
+    connection.abort("the attempt was given up")
 
 
 def _cause(error: Exception) -> str:
-    """Why an attempt to connect has failed."""
+    """Returns a message that explains why an attempt to connect has failed."""
     if not isinstance(error, OSError):
         return f"{causes.UNKNOWN_HOST}: {error}"
     if isinstance(error, TimeoutError):
-        return causes.SILENT
-    if isinstance(error, Refusal):
+        return causes.TIMED_OUT
+    if isinstance(error, ExplainedConnectionError):
         return str(error)
     if isinstance(error, socket.gaierror):
         return f"{causes.UNKNOWN_HOST}: {str(error.strerror).lower()}"

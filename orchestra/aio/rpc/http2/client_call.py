@@ -1,31 +1,45 @@
-"""The client's end of a call: it sends requests, and keeps responses until the caller reads them."""
+"""One call of Orchestra's own gRPC client. It implements `rpc.contract.Call`.
+
+`Http2Channel` creates the call, which then waits for a connection and for a free HTTP/2 stream, and sends its
+requests. The `ClientConnection` passes it the stream's events, and it buffers responses until the caller
+reads them.
+"""
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
 from typing import Any, Final, NamedTuple, Protocol
 
-from orchestra.aio.http2.connection import Stream
+from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
-from orchestra.aio.http2.grpc.heads import ResponseHead, Trailers, request_block_rest, response_head, trailers
-from orchestra.aio.http2.grpc.inbox import Inbox
+from orchestra.aio.http2.grpc.heads import (
+    ResponseHeaders,
+    Trailers,
+    parse_response_headers,
+    parse_trailers,
+    per_call_request_block,
+)
+from orchestra.aio.http2.grpc.inbox import MessageBuffer
 from orchestra.aio.http2.grpc.messages import BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import BY_RESET, Code
-from orchestra.aio.http2.hpack import Fields
+from orchestra.aio.http2.hpack import HeaderBlock
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import EOF, CallError
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 
-# Timers of two ends are not more exact than this.
-_TIMER_SECONDS: Final = 0.002
+# The tolerance for comparing the client's and the server's deadline timers.
+_TIMER_TOLERANCE_SECONDS: Final = 0.002
 
 
 class ClientMethod(NamedTuple):
-    """What all calls of a method share. head: the part of the header block that is always the same."""
+    """What all calls of a method share.
+
+    `fixed_headers` is the encoded part of the headers that never changes.
+    """
 
     path: str
-    head: bytes
+    fixed_headers: bytes
     encode: Callable[[Any], bytes] | None
     decode: Callable[[bytes], Any] | None
     streams_requests: bool
@@ -33,21 +47,40 @@ class ClientMethod(NamedTuple):
 
 
 class _Channel(Protocol):
-    """What a call needs of its channel."""
+    """The part of Http2Channel that a call uses."""
 
     request_bytes_max: int
     calls: "set[ClientCall]"
 
-    async def link(self) -> ClientConnection: ...
+    async def get_connection(self) -> ClientConnection: ...
 
 
 class ClientCall:
-    """A call, as its caller sees it: see contract.Call."""
+    """The client's state of one call. It has ended once `_code` is set."""
 
     __slots__ = (
-        "__weakref__", "_answer", "_callbacks", "_channel", "_code", "_deadline", "_error", "_head", "_inbox",
-        "_link", "_metadata", "_method", "_packs", "_request", "_room", "_starting", "_stream", "_timeout",
-        "_trailing", "_waiters", "_writing", "_wrote_all",
+        "__weakref__",
+        "_callbacks",
+        "_channel",
+        "_code",
+        "_compresses",
+        "_connection",
+        "_deadline",
+        "_error",
+        "_messages",
+        "_metadata",
+        "_method",
+        "_request",
+        "_response_headers",
+        "_starting",
+        "_stream",
+        "_timeout",
+        "_trailing",
+        "_unary_response",
+        "_waiters",
+        "_writable",
+        "_writing",
+        "_wrote_all",
     )  # fmt: skip
 
     def __init__(
@@ -57,23 +90,31 @@ class ClientCall:
         self._method = method
         self._timeout = timeout
         self._metadata = metadata
-        self._packs = COMPRESSED in metadata
-        self._link: ClientConnection | None = None
-        self._stream: Stream | None = None
-        self._inbox: Inbox | None = None
-        # The response of a unary call, once it was awaited.
-        self._answer: Any = None
-        self._head: ResponseHead | None = None
+        self._compresses = COMPRESSED in metadata
+        # None until the channel is connected.
+        self._connection: ClientConnection | None = None
+        # Both are None until the request headers have been sent.
+        self._stream: Http2Stream | None = None
+        self._messages: MessageBuffer | None = None
+        # The response of a unary call, once it has been awaited.
+        self._unary_response: Any = None
+        self._response_headers: ResponseHeaders | None = None
         self._trailing: Metadata = ()
+        # Set if the call has ended with a status other than OK, or a response could not be parsed.
         self._error: CallError | None = None
         # The status, once the call has ended.
         self._code: Code | None = None
+        # The futures of tasks that wait for any progress of the call.
         self._waiters: list[asyncio.Future[None]] = []
-        self._room: asyncio.Future[None] | None = None
+        # The future on which `write` waits for flow control.
+        self._writable: asyncio.Future[None] | None = None
         self._callbacks: list[Callable[[Any], None]] = []
+        # The task that waits for a connection, and the task that sends the requests of an iterator.
         self._starting: asyncio.Task[None] | None = None
         self._writing: asyncio.Task[None] | None = None
+        # Whether `done_writing` has been called.
         self._wrote_all = False
+        # The argument of `begin`, while the call waits for a free stream.
         self._request: Any = None
         self._deadline: asyncio.TimerHandle | None = None
         if timeout is not None:
@@ -82,12 +123,12 @@ class ClientCall:
     # The channel and the connection call these.
 
     def connect_first(self, request: Any) -> None:
-        """Begins once the channel is connected."""
+        """Begins the call once the channel is connected."""
         self._starting = asyncio.get_running_loop().create_task(self._connect(request))
 
     async def _connect(self, request: Any) -> None:
         try:
-            link = await self._channel.link()
+            connection = await self._channel.get_connection()
         except CallError as error:
             self.fail(error)
             return
@@ -95,50 +136,58 @@ class ClientCall:
             self.end(Code.CANCELLED, "the channel was closed")
             return
         if self._code is None:
-            self.begin(link, request)
+            self.begin(connection, request)
 
-    def begin(self, link: ClientConnection, request: Any) -> None:
-        """Sends the call. request: the encoded message, or an iterator of messages."""
+    def begin(self, connection: ClientConnection, request: Any) -> None:
+        """Sends the call as soon as the connection has a free stream.
+
+        `request` is the encoded message. For streamed requests it is an iterator of messages, or None.
+        """
         self._request = request
-        self._link = link
-        link.when_free(self._send)
+        self._connection = connection
+        connection.when_stream_is_free(self._send)
 
     def _send(self) -> None:
-        link = self._link
+        connection = self._connection
         request = self._request
-        assert link is not None
+        assert connection is not None
         if self._code is not None:
             return
-        if not link.takes_calls:
+        if not connection.accepts_calls:
             self.end(Code.UNAVAILABLE, causes.CLOSED, sent=False)
             return
         method = self._method
         self._request = None
-        block = method.head
+        block = method.fixed_headers
         if self._timeout is not None or self._metadata:
             try:
-                block += request_block_rest(self._timeout, self._metadata)
+                block += per_call_request_block(self._timeout, self._metadata)
             except ValueError as error:
                 self.end(Code.INTERNAL, f"metadata that HTTP cannot carry: {error}", sent=False)
                 return
-        stream = self._stream = link.sender.open()
+        stream = self._stream = connection.sender.open()
         stream.owner = self
-        self._inbox = Inbox(
-            link.sender, stream, RESPONSE_BYTES_MAX, single=not method.streams_responses, compressible=True
+        self._messages = MessageBuffer(
+            connection.sender,
+            stream,
+            RESPONSE_BYTES_MAX,
+            single=not method.streams_responses,
+            compressible=True,
         )
-        link.sender.send_headers(stream, block)
+        connection.sender.send_headers(stream, block)
         if not method.streams_requests:
-            if self._fits(len(request)):
-                link.sender.send_data(stream, framed(request, self._packs), end=True)
+            if self._check_size(len(request)):
+                connection.sender.send_data(stream, framed(request, self._compresses), end=True)
         elif request is not None:
-            self._writing = link.loop.create_task(self._write_all(request))
+            self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
-        if len(link.http2.streams) == 1:
-            link.send_first()
+        if len(connection.http2.streams) == 1:
+            connection.flush_after_poll()
         else:
-            link.flush_soon()
+            connection.flush_soon()
 
-    def _fits(self, size: int) -> bool:
+    def _check_size(self, size: int) -> bool:
+        """Returns whether a request of this size is allowed, and fails the call if it is not."""
         limit = self._channel.request_bytes_max
         if size > limit:
             self.end(
@@ -158,73 +207,73 @@ class ClientCall:
                     await self.write(request)
             await self.done_writing()
         except CallError:
-            # The call has ended; whoever reads gets the error.
+            # The call has ended, and the task that reads the responses gets the error.
             return
         except Exception as error:  # noqa: BLE001 - the caller's iterator failed, and its call with it
             self.end(Code.CANCELLED, f"the requests failed: {error!r}", reset=ErrorCode.CANCEL)
 
-    def receive_fields(self, block: Fields, ended: bool) -> None:
-        """The server has sent its headers or the status."""
+    def receive_fields(self, block: HeaderBlock, ended: bool) -> None:
+        """Handles the response headers, or the trailers if the stream has `ended`."""
         if not ended:
-            if self._head is not None:
+            if self._response_headers is not None:
                 raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "headers in the middle of a call")
-            self._head = response_head(block)
+            self._response_headers = parse_response_headers(block)
             self._wake()
             return
-        if self._head is None:
-            self._head = ResponseHead(block.fields)
-            found = Trailers(block.fields, first=True)
+        if self._response_headers is None:
+            self._response_headers = ResponseHeaders(block.fields)
+            trailers = Trailers(block.fields, first=True)
         else:
-            found = trailers(block)
-        if self._head.code is not None and not found.has_status:
-            self.end(self._head.code, self._head.details)
+            trailers = parse_trailers(block)
+        if self._response_headers.code is not None and not trailers.has_status:
+            self.end(self._response_headers.code, self._response_headers.details)
             return
-        self._trailing = found.metadata
-        if found.code is Code.OK:
-            assert self._inbox is not None
+        self._trailing = trailers.metadata
+        if trailers.code is Code.OK:
+            assert self._messages is not None
             try:
-                self._inbox.end()
+                self._messages.end()
             except BadMessage as bad:
                 self.end(bad.code, bad.reason)
                 return
         # end() resets the stream if this client is still sending: some servers leave it open.
-        self.end(found.code, found.details)
+        self.end(trailers.code, trailers.details)
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """The server has sent data."""
-        assert self._link is not None
+        """Handles a DATA frame of the response."""
+        assert self._connection is not None
         assert self._stream is not None
-        assert self._inbox is not None
-        if self._head is None:
+        assert self._messages is not None
+        if self._response_headers is None:
             raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "data without headers")
-        if self._head.code is not None:
-            # The page of an HTTP error.
-            self._link.sender.consumed(self._stream, len(data))
+        if self._response_headers.code is not None:
+            # Discard the body of an HTTP error.
+            self._connection.sender.consumed(self._stream, len(data))
         else:
             try:
-                self._inbox.receive(data)
+                self._messages.receive(data)
             except BadMessage as bad:
                 self.end(bad.code, bad.reason, reset=ErrorCode.CANCEL)
                 return
-            if self._inbox and self._method.streams_responses:
+            if self._messages and self._method.streams_responses:
                 self._wake()
         if ended:
             self.end(
-                self._head.code or Code.INTERNAL,
-                self._head.details or "the server ended the call without a status",
+                self._response_headers.code or Code.INTERNAL,
+                self._response_headers.details or "the server ended the call without a status",
             )
 
-    def has_room(self) -> None:
-        """What write() waits for has been sent."""
-        if self._room is not None and not self._room.done():
-            self._room.set_result(None)
+    def on_writable(self) -> None:
+        """Wakes `write`, whose queued data has been sent."""
+        if self._writable is not None and not self._writable.done():
+            self._writable.set_result(None)
 
-    def was_reset(self, code: ErrorCode) -> None:
-        """The server has ended the call without a status."""
+    def on_reset(self, code: ErrorCode) -> None:
+        """Handles a reset of the stream, which ends the call without a status from the server."""
         if code is ErrorCode.CANCEL and self._deadline is not None:
             left = self._deadline.when() - asyncio.get_running_loop().time()
-            if left < _TIMER_SECONDS:
-                # The server keeps the deadline too, and its timer was first.
+            if left < _TIMER_TOLERANCE_SECONDS:
+                # The server enforces the deadline too, and its timer has fired first.
                 self._expire()
                 return
         self.end(
@@ -234,20 +283,23 @@ class ClientCall:
         )
 
     def fail(self, error: CallError) -> None:
-        """The call never began."""
+        """Ends a call that could not be started."""
         self.end(error.code, error.details, sent=error.sent)
 
     def end(
         self, code: Code, details: str, *, sent: bool = True, reset: ErrorCode = ErrorCode.CANCEL
     ) -> None:
-        """Ends the call, and resets its stream if that is open."""
+        """Ends the call, unless it has ended, and resets its stream if that is still open.
+
+        `sent=False` means that the server has certainly not processed the request.
+        """
         if self._code is None:
-            if self._link is not None and self._stream is not None:
-                # Without this cycle, the call's memory is freed at once.
+            if self._connection is not None and self._stream is not None:
+                # Break the reference cycle, so that the call's memory is freed at once.
                 self._stream.owner = None
-                if self._stream.id in self._link.http2.streams:
-                    self._link.sender.reset(self._stream, reset)
-                    self._link.flush_soon()
+                if self._stream.id in self._connection.http2.streams:
+                    self._connection.sender.reset(self._stream, reset)
+                    self._connection.flush_soon()
             self._finish(code, details, sent=sent and self._stream is not None)
 
     def _finish(self, code: Code, details: str, *, sent: bool) -> None:
@@ -256,7 +308,7 @@ class ClientCall:
             self._error = CallError(
                 code,
                 details,
-                initial_metadata=() if self._head is None else self._head.metadata,
+                initial_metadata=() if self._response_headers is None else self._response_headers.metadata,
                 trailing_metadata=self._trailing,
                 sent=sent,
             )
@@ -266,16 +318,16 @@ class ClientCall:
             if task is not None and task is not asyncio.current_task():
                 task.cancel()
         self._wake()
-        self.has_room()
+        self.on_writable()
         self._channel.calls.discard(self)
-        if self._link is not None:
-            self._link.stream_ended()
+        if self._connection is not None:
+            self._connection.stream_ended()
         callbacks, self._callbacks = self._callbacks, []
         for callback in callbacks:
             callback(self)
 
     def _expire(self) -> None:
-        self.end(Code.DEADLINE_EXCEEDED, causes.SILENT)
+        self.end(Code.DEADLINE_EXCEEDED, causes.TIMED_OUT)
 
     def _wake(self) -> None:
         waiters, self._waiters = self._waiters, []
@@ -283,8 +335,8 @@ class ClientCall:
             if not waiter.done():
                 waiter.set_result(None)
 
-    async def _changed(self) -> None:
-        """Returns when something has arrived. A caller that is cancelled meanwhile cancels the call."""
+    async def _wait_for_progress(self) -> None:
+        """Waits for any progress of the call. If the waiting task is cancelled, the call is cancelled too."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiters.append(waiter)
         try:
@@ -300,24 +352,24 @@ class ClientCall:
 
     async def _response(self) -> Any:
         while self._code is None:
-            await self._changed()
+            await self._wait_for_progress()
         if self._error is not None:
             raise self._error
-        if self._inbox:
-            self._answer = self._take()
-        return self._answer
+        if self._messages:
+            self._unary_response = self._take()
+        return self._unary_response
 
     def _take(self) -> Any:
-        """The next message."""
-        assert self._inbox is not None
+        """Removes the oldest buffered response, and returns it parsed. Raises: CallError."""
+        assert self._messages is not None
         try:
-            message = parsed(self._inbox.take(), self._method.decode)
+            message = parsed(self._messages.take(), self._method.decode)
         except BadMessage as bad:
             self.end(bad.code, bad.reason)
             self._error = self._error or CallError(bad.code, bad.reason)
             raise self._error from None
-        if self._link is not None and self._link.sender.has_output:
-            self._link.flush_soon()
+        if self._connection is not None and self._connection.sender.has_output:
+            self._connection.flush_soon()
         return message
 
     def __aiter__(self) -> AsyncIterator[Any]:
@@ -330,56 +382,56 @@ class ClientCall:
         return message
 
     async def read(self) -> Any:
-        while not self._inbox:
+        while not self._messages:
             if self._code is not None:
                 if self._error is not None:
                     raise self._error
                 return EOF
-            await self._changed()
+            await self._wait_for_progress()
         return self._take()
 
     async def write(self, message: Any) -> None:
         data = message if self._method.encode is None else self._method.encode(message)
         while self._stream is None and self._code is None:
-            await self._changed()
+            await self._wait_for_progress()
         if self._code is None and self._wrote_all:
             raise asyncio.InvalidStateError("write() after done_writing()")
-        if self._code is None and self._fits(len(data)):
-            assert self._link is not None
+        if self._code is None and self._check_size(len(data)):
+            assert self._connection is not None
             assert self._stream is not None
-            sent = self._link.sender.send_data(self._stream, framed(data, self._packs))
-            self._link.flush_soon()
+            sent = self._connection.sender.send_data(self._stream, framed(data, self._compresses))
+            self._connection.flush_soon()
             if not sent:
-                self._room = self._link.loop.create_future()
-                await self._room
+                self._writable = self._connection.loop.create_future()
+                await self._writable
         if self._code is not None:
             raise self._error or CallError(Code.OK, "the call has ended")
 
     async def done_writing(self) -> None:
         while self._stream is None and self._code is None:
-            await self._changed()
+            await self._wait_for_progress()
         if self._code is None and not self._wrote_all:
             self._wrote_all = True
-            assert self._link is not None
+            assert self._connection is not None
             assert self._stream is not None
-            self._link.sender.send_data(self._stream, b"", end=True)
-            self._link.flush_soon()
+            self._connection.sender.send_data(self._stream, b"", end=True)
+            self._connection.flush_soon()
 
     async def initial_metadata(self) -> Metadata:
-        while self._head is None and self._code is None:
-            await self._changed()
-        if self._head is None and self._error is not None:
+        while self._response_headers is None and self._code is None:
+            await self._wait_for_progress()
+        if self._response_headers is None and self._error is not None:
             raise self._error
-        return () if self._head is None else self._head.metadata
+        return () if self._response_headers is None else self._response_headers.metadata
 
     async def trailing_metadata(self) -> Metadata:
         while self._code is None:
-            await self._changed()
+            await self._wait_for_progress()
         return self._trailing
 
     async def code(self) -> Code:
         while self._code is None:
-            await self._changed()
+            await self._wait_for_progress()
         return self._code
 
     def done(self) -> bool:

@@ -1,4 +1,9 @@
-"""The client's end of a connection: it passes the server's events on to its calls."""
+"""One HTTP/2 connection of Orchestra's own gRPC client.
+
+`Http2Channel` creates it. It passes each stream's events to the `ClientCall` that owns the stream, and queues
+calls while the server's limit of concurrent streams is reached. The base class does the I/O and the
+keep-alive.
+"""
 
 import asyncio
 from collections import deque
@@ -7,135 +12,145 @@ from typing import Final
 
 from orchestra.aio.batches import BATCH_SIZE, call_in_batches
 from orchestra.aio.http2 import connection as http2
-from orchestra.aio.http2.connection import Event, Stream
+from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.http2.link import Link, Refusal
+from orchestra.aio.rpc.http2.link import BaseConnection, ExplainedConnectionError
 from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
 
-_LIMITS: Final = Limits(
+_LIMITS: Final = Http2Limits(
     header_list_bytes_max=METADATA_BYTES_MAX * 2, header_block_bytes_max=METADATA_BYTES_MAX * 2
 )
-_SIGN: Final = b"anybody?"
+# The payload of the pings that `wait_until_unresponsive` sends, which may be any 8 bytes.
+_PROBE_PAYLOAD: Final = b"anybody?"
 
 
-class ClientConnection(Link):
-    """A connection to a server. ready: done once the server has answered, or with the error."""
+class ClientConnection(BaseConnection):
+    """A client's connection to a server."""
 
     def __init__(self, keepalive: Keepalive, *, with_tls: bool = False) -> None:
         super().__init__(client=True, limits=_LIMITS, keepalive=keepalive)
+        # Resolves when the server's SETTINGS frame has arrived, or fails if the connection is lost before
+        # that.
         self.ready: asyncio.Future[None] = self.loop.create_future()
         self._with_tls = with_tls
-        self._leaving = False
-        # When `doubted` sent the ping that is not answered yet.
-        self._asked_at: float | None = None
-        # The last stream of which something was written to the socket.
-        self._written_to = 0
-        # Calls beyond the server's limit of streams.
+        # Whether `close_when_idle` has been called.
+        self._closes_when_idle = False
+        # When `wait_until_unresponsive` sent the ping that is still unacknowledged, or None.
+        self._probe_sent_at: float | None = None
+        # The highest stream ID of which anything was written to the socket. Calls on later streams can be
+        # retried.
+        self._last_written_stream_id = 0
+        # Callbacks that start the calls which wait for a free stream.
         self._queued: deque[Callable[[], None]] = deque()
 
     @property
-    def takes_calls(self) -> bool:
-        """Whether a new call can begin here."""
-        return self.transport is not None and not self.sender.going_away and not self._leaving
+    def accepts_calls(self) -> bool:
+        """Whether a new call may use this connection."""
+        return self.transport is not None and not self.sender.going_away and not self._closes_when_idle
 
-    def settled(self, why: str) -> None:
-        """The TLS handshake has ended. why: it has failed."""
+    def on_handshake_done(self, why: str) -> None:
+        """Handles the end of the TLS handshake. `why` is the reason for its failure, or "" on success."""
         if why:
-            self.lost(why)
+            self.on_disconnected(why)
 
-    async def doubted(self) -> None:
-        """Returns once a ping is unanswered and nothing else has come for a while, or the connection ends.
+    async def wait_until_unresponsive(self) -> None:
+        """Returns once a ping stays unanswered and no other data arrives, or the connection is lost.
 
-        It pings even while it hears the server: a way may carry in one direction only.
+        It pings even while data arrives from the server, because the network may work in only one direction.
         """
         while self.transport is not None:
             now = self.loop.time()
             keepalive = self.keepalive
-            if self._asked_at is None:
-                self._asked_at = now
-                self.http2.control.ping(_SIGN)
+            if self._probe_sent_at is None:
+                self._probe_sent_at = now
+                self.http2.control.ping(_PROBE_PAYLOAD)
                 self.flush()
-                await asyncio.sleep(keepalive.sign_ms / 1000)
+                await asyncio.sleep(keepalive.probe_interval_ms / 1000)
                 continue
-            left = max(self._asked_at, self._heard_at) + keepalive.doubt_ms / 1000 - now
+            left = max(self._probe_sent_at, self._last_received_at) + keepalive.probe_timeout_ms / 1000 - now
             if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
-            await asyncio.sleep(max(left, keepalive.doubt_ms / 4000))
+            await asyncio.sleep(max(left, keepalive.probe_timeout_ms / 4000))
 
-    def leave(self) -> None:
-        """Disconnects once no call is open."""
-        self._leaving = True
+    def close_when_idle(self) -> None:
+        """Refuses new calls, and closes the connection once no call is open."""
+        self._closes_when_idle = True
         if not self.http2.streams and not self._queued:
             self.end("the channel was closed")
 
     @property
-    def _has_room(self) -> bool:
+    def _has_free_stream(self) -> bool:
         return len(self.http2.streams) < self.http2.control.peer_streams_max
 
     def _begin_queued(self) -> None:
-        # A call that fails as it begins comes back here, and must find the queue empty.
+        # A call that fails while it starts re-enters this method, and must then find the queue empty.
         queued, self._queued = self._queued, deque()
-        while queued and (self._has_room or not self.takes_calls):
+        while queued and (self._has_free_stream or not self.accepts_calls):
             queued.popleft()()
         queued += self._queued
         self._queued = queued
 
     @property
-    def reads_in_turns(self) -> bool:
-        """Only a connection with many calls does: each message wakes another task there."""
+    def slices_reads(self) -> bool:
+        """True only with many open calls, because then each message wakes a different task."""
         return len(self.http2.streams) > BATCH_SIZE
 
     def receive(self, data: bytes) -> None:
-        Link.receive(self, data)
+        BaseConnection.receive(self, data)
         if self._queued:
             # The server may have raised its limit.
             self._begin_queued()
 
-    def when_free(self, begin: Callable[[], None]) -> None:
-        """Calls back, maybe at once, when the server takes another stream."""
-        if self._has_room:
+    def when_stream_is_free(self, begin: Callable[[], None]) -> None:
+        """Calls `begin` as soon as the server allows another stream, which may be at once."""
+        if self._has_free_stream:
             begin()
         else:
             self._queued.append(begin)
 
     def stream_ended(self) -> None:
-        """A call has ended."""
+        """Starts queued calls after a call has ended, and closes the connection if it is no longer needed."""
         if self._queued:
             self._begin_queued()
-        if (self._leaving or self.sender.going_away) and not self.http2.streams:
+        if (self._closes_when_idle or self.sender.going_away) and not self.http2.streams:
             self.end(causes.CLOSED)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if not self.ready.done() and not isinstance(error, Refusal):
-            # Not every server says that it misses TLS, or a certificate.
+        if not self.ready.done() and not isinstance(error, ExplainedConnectionError):
+            # Not every server sends a TLS alert when it requires TLS or a client certificate.
             hint = "perhaps it requires a client certificate"
-            error = Refusal(f"{causes.CLOSED}: {hint}" if self._with_tls else causes.HUNG_UP)
+            error = ExplainedConnectionError(
+                f"{causes.CLOSED}: {hint}" if self._with_tls else causes.CLOSED_IMMEDIATELY
+            )
         super().connection_lost(error)
 
-    def send_first(self) -> None:
-        """Writes the output of a call on an idle connection, once the event loop has looked at the socket.
+    def flush_after_poll(self) -> None:
+        """Flushes after the event loop has polled the socket once more.
 
-        So no call is lost on a connection that the server has closed while this process was busy or stopped.
+        Use it for a call on an idle connection.
+
+        The server may have closed the connection while this process was busy or suspended. The poll finds
+        that out first, so the call counts as not sent, and can be retried.
         """
         self.loop.call_soon(self.flush_soon)
 
     def flush(self) -> None:
         if self.transport is not None:
-            self._written_to = self.sender.own_last
+            self._last_written_stream_id = self.sender.last_local_stream_id
         super().flush()
 
-    def lost(self, why: str) -> None:
+    def on_disconnected(self, why: str) -> None:
         """Ends all calls of the connection."""
         if not self.ready.done():
-            self.ready.set_exception(Refusal(why))
+            self.ready.set_exception(ExplainedConnectionError(why))
 
-        def end(stream: Stream) -> None:
+        def end(stream: Http2Stream) -> None:
             if stream.owner is not None:
-                stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._written_to)
+                stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._last_written_stream_id)
 
         call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
@@ -146,8 +161,8 @@ class ClientConnection(Link):
             if not self.ready.done():
                 self.ready.set_result(None)
             return
-        if kind == http2.PONG and value == _SIGN:
-            self._asked_at = None
+        if kind == http2.PONG and value == _PROBE_PAYLOAD:
+            self._probe_sent_at = None
             return
         if kind == http2.GOING_AWAY:
             self._go_away(value[0])
@@ -161,14 +176,14 @@ class ClientConnection(Link):
             elif kind == http2.HEADERS:
                 call.receive_fields(value, ended)
             elif kind == http2.RESET:
-                call.was_reset(value)
-            elif kind == http2.ROOM:
-                call.has_room()
+                call.on_reset(value)
+            elif kind == http2.WRITABLE:
+                call.on_writable()
         except StreamFailure as failure:
             call.end(Code.INTERNAL, failure.reason, reset=failure.code)
 
     def _go_away(self, last: int) -> None:
-        """The server takes no more calls, and has not seen those after the last stream."""
+        """Handles GOAWAY: the server accepts no more calls, and has ignored stream IDs above `last`."""
         for stream in tuple(self.http2.streams.values()):
             if stream.id > last and stream.owner is not None:
                 stream.owner.end(Code.UNAVAILABLE, "the server is stopping", sent=False)

@@ -1,7 +1,12 @@
-"""Hands a connection that speaks HTTP/1 to aiohttp, while the RPC server still tracks it."""
+"""Hands an HTTP/1 connection on a gRPC server's port over to aiohttp.
+
+The server creates an `Http1Handover` for a connection that starts with an HTTP/1 request, or whose TLS
+handshake has not selected HTTP/2. It imports aiohttp only then, because that import is slow. The server keeps
+tracking the connection through this object, for its connection limit and for its shutdown.
+"""
 
 import asyncio
-from typing import Any
+from typing import cast
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
@@ -14,25 +19,27 @@ from orchestra.base.startup.lazy_modules import defer_aiohttp_client
 log = get_logger("rpc")
 
 
-class Handover(asyncio.Protocol):
-    """Stands between a connection and the protocol that serves it, which is made when data first arrives.
+class Http1Handover(asyncio.Protocol):
+    """Forwards a transport's callbacks to the protocol object that it creates when the first data arrives.
 
-    Bound: it buffers one read until that protocol exists. A caller that has not been identified within
-    UNARY_SECONDS_MAX is disconnected.
+    It buffers that data, and pauses reading, until the protocol object exists. A connection on which no
+    caller has been identified within UNARY_SECONDS_MAX is closed.
     """
 
     def __init__(self, server: ServerState) -> None:
         self._server = server
+        # The protocol object that serves the connection, and the task that creates it.
         self._inner: asyncio.Protocol | None = None
-        self._making: asyncio.Task[None] | None = None
-        self._early = b""
+        self._handover_task: asyncio.Task[None] | None = None
+        # The data that has arrived before `_inner` exists.
+        self._early_data = b""
 
-    def connection_made(self, transport: Any) -> None:
-        self._transport = transport
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
         loop = asyncio.get_running_loop()
         self.origin = origin_of(transport)
         self._server.connections[self] = None
-        self._timer = loop.call_later(UNARY_SECONDS_MAX, self._drop_stranger)
+        self._timer = loop.call_later(UNARY_SECONDS_MAX, self._close_if_unauthenticated)
 
     async def _hand_over(self) -> None:
         try:
@@ -49,30 +56,32 @@ class Handover(asyncio.Protocol):
         self._inner = inner = server.http1.protocol(self.origin)
         inner.connection_made(self._transport)
         self._transport.resume_reading()
-        early, self._early = self._early, b""
+        early, self._early_data = self._early_data, b""
         inner.data_received(early)
 
-    def _drop_stranger(self) -> None:
+    def _close_if_unauthenticated(self) -> None:
+        # Authentication stores the caller in `origin.state`.
         if self.origin.state is None:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
         if self._inner is not None:
             self._inner.data_received(data)
-        elif self._making is not None:
-            self._early += data
+        elif self._handover_task is not None:
+            self._early_data += data
         elif data.startswith(b"PRI "):
-            # This is HTTP/2 over TLS without ALPN, by which a client that cannot offer h2 alone reaches gRPC.
-            self._leave()
+            # This is HTTP/2's preface. A client that cannot offer only h2 by ALPN reaches gRPC by offering
+            # nothing.
+            self._unregister()
             self._inner = ServerConnection(self._server)
             self._inner.connection_made(self._transport)
             self._inner.data_received(data)
         else:
-            self._early = data
+            self._early_data = data
             self._transport.pause_reading()
-            self._making = asyncio.create_task(self._hand_over())
+            self._handover_task = asyncio.create_task(self._hand_over())
 
-    def _leave(self) -> None:
+    def _unregister(self) -> None:
         self._timer.cancel()
         self._server.connections.pop(self, None)
 
@@ -85,23 +94,23 @@ class Handover(asyncio.Protocol):
             self._inner.resume_writing()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._leave()
-        if self._making is not None:
-            self._making.cancel()
+        self._unregister()
+        if self._handover_task is not None:
+            self._handover_task.cancel()
         if self._inner is not None:
             self._inner.connection_lost(error)
 
     def go_away(self) -> None:
-        """Reports the connection as drained at once, because HTTP/1 cannot announce that the server stops."""
+        """Reports the connection as drained at once, because HTTP/1 has no equivalent of GOAWAY."""
         self._server.drained(self)
 
     def abort(self, why: str) -> None:
         """Disconnects at once."""
-        self._leave()
+        self._unregister()
         self._transport.abort()
 
     def end(self, why: str) -> None:
         """Disconnects once the last response is sent."""
-        self._leave()
+        self._unregister()
         self._transport.close()
         asyncio.get_running_loop().call_later(LINGER_SECONDS, self._transport.abort)

@@ -1,4 +1,8 @@
-"""Serves HTTP/1.1 and WebSocket with aiohttp, for the handler that also gets the requests of HTTP/2."""
+"""Serves HTTP/1.1 and WebSocket on a gRPC server's port, with aiohttp.
+
+It adapts aiohttp's requests to `rpc.web.HttpRequest`, so that the same handler, such as Kubernetes' REST API,
+serves both HTTP/1.1 and HTTP/2. `Http1Handover` imports this module when the first HTTP/1 connection arrives.
+"""
 
 import asyncio
 from typing import Any, Final, cast
@@ -8,29 +12,40 @@ from aiohttp.http import HttpProcessingError, WSMsgType
 from multidict import CIMultiDict
 
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.http2.link import peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.web import CLOSE, LINGER_SECONDS, CannotUpgrade, Headers, Request, Web, WebSocket
+from orchestra.aio.rpc.web import (
+    CLOSE,
+    LINGER_SECONDS,
+    CannotUpgrade,
+    Headers,
+    HttpHandler,
+    HttpRequest,
+    WebSocket,
+)
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
 
 _IDLE_SECONDS: Final = 120
-# A command of `exec` and a selector stand in the request's line.
+# The request line may be long, because its query can hold the command of `kubectl exec`, or a label selector.
 _LINE_BYTES_MAX: Final = 256 << 10
 _FIELD_BYTES_MAX: Final = 32 << 10
-_PIECE_BYTES: Final = 1 << 18
+_CHUNK_BYTES: Final = 1 << 18
 _CLOSE_SECONDS: Final = 2.0
 _MESSAGE_BYTES_MAX: Final = 4 << 20
-# Kubernetes' limit. Its Python client sends a whole file as one message.
+# Kubernetes' limit for a WebSocket message. Its Python client sends a whole file as one message.
 _BULK_BYTES_MAX: Final = 32 << 20
-_NO_LINE_ENDS: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
+# A table for `str.translate` that replaces all control characters but the tab by spaces.
+_CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
 
 
 class _Connection(web.RequestHandler):
-    origin: Origin
-    # Gets the connection's bytes once a request has switched to another protocol.
+    """aiohttp's protocol object for one connection, extended to support upgrades other than WebSocket."""
+
+    origin: RequestOrigin
+    # Receives the connection's raw bytes once a request has switched to another protocol, such as SPDY.
     switched: asyncio.StreamReader | None = None
 
     def data_received(self, data: bytes) -> None:
@@ -45,16 +60,16 @@ class _Connection(web.RequestHandler):
 
 
 class Http1Server:
-    """Makes the protocols of a server's HTTP/1 connections, and runs the handler for their requests."""
+    """Creates the protocol objects for HTTP/1 connections, and runs the handler for their requests."""
 
-    def __init__(self, server: ServerState, handler: Web) -> None:
+    def __init__(self, server: ServerState, handler: HttpHandler) -> None:
         self._server = server
         self._handler = handler
         self._web = web.Server(self._handle, handler_cancellation=True)
 
-    def protocol(self, origin: Origin) -> asyncio.Protocol:
+    def protocol(self, origin: RequestOrigin) -> asyncio.Protocol:
         """Returns the protocol that serves a new connection."""
-        made = _Connection(
+        connection = _Connection(
             self._web,
             loop=asyncio.get_running_loop(),
             access_log=None,  # type: ignore[arg-type]
@@ -63,8 +78,8 @@ class Http1Server:
             max_line_size=_LINE_BYTES_MAX,
             max_field_size=_FIELD_BYTES_MAX,
         )
-        made.origin = origin
-        return made
+        connection.origin = origin
+        return connection
 
     async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
         request = _Request(inner)
@@ -87,8 +102,10 @@ class Http1Server:
         return response
 
 
-class _Request(Request):
-    __slots__ = ("_connection", "_expects", "_inner", "_response", "task")
+class _Request(HttpRequest):
+    """An HttpRequest on top of aiohttp's request, which is `_inner`."""
+
+    __slots__ = ("_connection", "_expects_continue", "_inner", "_response", "task")
 
     def __init__(self, inner: web.BaseRequest) -> None:
         self._inner = inner
@@ -99,19 +116,19 @@ class _Request(Request):
         ]
         target = inner.raw_path.encode(errors="surrogateescape").decode("latin-1")
         super().__init__(inner.method, target, headers, self._connection.origin)
-        self._expects = self.header("expect").lower() == "100-continue"
+        self._expects_continue = self.header("expect").lower() == "100-continue"
         self._response: web.StreamResponse | None = None
         self.task: asyncio.Task[None] | None = asyncio.current_task()
 
     def finished(self) -> web.StreamResponse:
-        """Returns what aiohttp completes after a handler that has answered piece by piece."""
+        """Returns the response object that aiohttp needs after a handler has streamed its response."""
         if self._connection.switched is not None and self._inner.transport is not None:
             self._inner.transport.close()
-        # aiohttp writes nothing to a connection that is closing.
+        # Without a response object, the connection is closing, so aiohttp will not send this placeholder.
         return web.Response(status=500) if self._response is None else self._response
 
     def fail(self, code: Code, details: str) -> None:
-        """Ends the request because the server stops."""
+        """Aborts the request because the server stops. The arguments matter only for gRPC calls."""
         self.abort()
 
     def peer(self) -> str:
@@ -122,9 +139,9 @@ class _Request(Request):
 
     async def read(self) -> bytes:
         if self._connection.switched is not None:
-            return await self._connection.switched.read(_PIECE_BYTES)
-        if self._expects:
-            self._expects = False
+            return await self._connection.switched.read(_CHUNK_BYTES)
+        if self._expects_continue:
+            self._expects_continue = False
             self._transport().write(b"HTTP/1.1 100 Continue\r\n\r\n")
         try:
             return await self._inner.content.readany()
@@ -166,7 +183,7 @@ class _Request(Request):
             del headers["Sec-WebSocket-Protocol"]
             self._inner = self._inner.clone(headers=headers)
         if not socket.can_prepare(self._inner).ok:
-            raise CannotUpgrade("the request is no valid handshake of a WebSocket")
+            raise CannotUpgrade("the request is not a valid WebSocket handshake")
         self.has_begun = True
         self._response = socket
         await socket.prepare(self._inner)
@@ -177,7 +194,7 @@ class _Request(Request):
             raise CannotUpgrade("the request has no header Upgrade")
         transport = self._transport()
         self.has_begun = True
-        self._connection.switched = asyncio.StreamReader(_PIECE_BYTES)
+        self._connection.switched = asyncio.StreamReader(_CHUNK_BYTES)
         self._connection.switched.set_transport(transport)
         lines = "".join(f"{name}: {value}\r\n" for name, value in _headers(headers).items())
         transport.write(f"HTTP/1.1 101 Switching Protocols\r\n{lines}\r\n".encode())
@@ -195,14 +212,15 @@ class _WebSocket:
 
     async def receive(self) -> bytes | str | None:
         message = await self._socket.receive()
-        return (
-            cast("bytes | str", message.data) if message.type in (WSMsgType.BINARY, WSMsgType.TEXT) else None
-        )
+        if message.type in (WSMsgType.BINARY, WSMsgType.TEXT):
+            return cast("bytes | str", message.data)
+        return None
 
     async def send(self, message: bytes | str) -> None:
-        await (
-            self._socket.send_str(message) if isinstance(message, str) else self._socket.send_bytes(message)
-        )
+        if isinstance(message, str):
+            await self._socket.send_str(message)
+        else:
+            await self._socket.send_bytes(message)
 
     async def keep_alive(self) -> None:
         await self._socket.pong()
@@ -212,5 +230,7 @@ class _WebSocket:
 
 
 def _headers(headers: Headers) -> CIMultiDict[str]:
-    """Spells names as HTTP/1 usually does, because scripts search for them so."""
-    return CIMultiDict((name.title(), value.translate(_NO_LINE_ENDS)) for name, value in headers)
+    """Converts headers for aiohttp. Names are spelled like `Content-Type`, which scripts search for."""
+    return CIMultiDict(
+        (name.title(), value.translate(_CONTROL_CHARACTERS_TO_SPACES)) for name, value in headers
+    )

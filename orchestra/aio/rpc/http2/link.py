@@ -1,4 +1,9 @@
-"""The part of a connection that both ends share: bytes between a transport and the protocol."""
+"""The base class of the client's and the server's connections in Orchestra's own gRPC implementation.
+
+`BaseConnection` moves bytes between an asyncio transport and the I/O-free `Http2Connection`. It batches
+writes, spreads large reads over several event loop iterations, and runs the keep-alive. Its subclasses
+`ClientConnection` and `ServerConnection` handle the resulting HTTP/2 events.
+"""
 
 import asyncio
 from collections import deque
@@ -6,90 +11,102 @@ from contextvars import Context
 from time import perf_counter
 from typing import Final, cast
 
-from orchestra.aio.http2.connection import CLOSED, Connection, Event
-from orchestra.aio.http2.limits import Limits, Memory
+from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection
+from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 
-# Output that is written at once instead of at the end of the event loop's turn.
-WRITE_BYTES: Final = 1 << 18
+# After writing a message of this size, a handler yields to the event loop, so that the output is flushed.
+LARGE_WRITE_BYTES: Final = 1 << 18
+# The payload of keep-alive pings, which may be any 8 bytes.
 _PING: Final = b"orchstra"
-# When this process itself was late, the peer's answer may wait in the socket.
+# The extra wait after a ping has timed out. If this process was blocked, the response may be unread in the
+# socket.
 _GRACE_SECONDS: Final = 0.05
-# After this process has stood still that long, the end of a frame may wait in the socket.
+# If the keep-alive timer fires this late, this process was blocked. The peer is then not blamed for an
+# incomplete frame, whose rest may be unread in the socket.
 _STALL_SECONDS: Final = 1.0
-# How long the last output may wait for a peer that does not read.
+# How long a closing connection waits for the peer to read the remaining output.
 LINGER_SECONDS: Final = 5.0
-# One read can bring 20,000 messages. A connection works through it in slices, and lets the rest of the
-# process run after each turn.
+# One read can bring 20,000 messages. A connection parses it in slices of _SLICE_BYTES, and yields to the
+# event loop after _READ_BUDGET_SECONDS.
 _SLICE_BYTES: Final = 4096
-TURN_SECONDS: Final = 0.002
+_READ_BUDGET_SECONDS: Final = 0.002
 
 
-class Refusal(ConnectionError):
-    """The connection has ended for a reason that an operator can understand: the message."""
+class ExplainedConnectionError(ConnectionError):
+    """A connection has ended. The exception's message explains why, and can be shown to users."""
 
 
 def peer_of(transport: asyncio.Transport | None) -> str:
-    """The other end's address, HOST:PORT; "unix:" for a Unix socket."""
+    """Returns the peer's address as HOST:PORT, or "unix:" for a Unix socket."""
     name = transport.get_extra_info("peername") if transport is not None else None
     if isinstance(name, tuple):
         return f"[{name[0]}]:{name[1]}" if ":" in name[0] else f"{name[0]}:{name[1]}"
     return "unix:"
 
 
-def origin_of(transport: asyncio.BaseTransport) -> Origin:
-    """What a Guard needs to know of a connection."""
+def origin_of(transport: asyncio.BaseTransport) -> RequestOrigin:
+    """Returns what authentication needs to know about a connection: its socket and its TLS state."""
     info = transport.get_extra_info
-    return Origin(info("socket"), bool(info("has_tls")), info("peer_authority"))
+    return RequestOrigin(info("socket"), bool(info("has_tls")), info("peer_authority"))
 
 
-class Link(asyncio.Protocol):
-    """Reads and writes. What is sent in one turn of the event loop leaves in one write."""
+class BaseConnection(asyncio.Protocol):
+    """An HTTP/2 connection on an asyncio transport.
+
+    All output of one event loop iteration is written at once.
+    """
 
     def __init__(
-        self, *, client: bool, limits: Limits, keepalive: Keepalive, memory: Memory | None = None
+        self, *, client: bool, limits: Http2Limits, keepalive: Keepalive, memory: MemoryBudget | None = None
     ) -> None:
-        # Only agents and masters ping without calls. Other programs may block their event loop, which answers
-        # pings: `orchestra logs | less` does.
+        # Only node agents and control-plane servers ping without calls. Other clients may block their event
+        # loop, which then cannot answer pings. `orchestra logs | less` does that.
         may_stall = client and not keepalive.without_calls
-        self.http2 = Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
+        self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender
         self.loop = asyncio.get_running_loop()
+        # None before the connection is made, and after it has ended.
         self.transport: asyncio.Transport | None = None
-        # As DER; None without TLS, or if the peer has none.
+        # The peer's certificate as DER. None without TLS, or if the peer has presented none.
         self.peer_certificate: bytes | None = None
-        self.origin = Origin()
-        self._flushing = False
-        # Saves the event loop a copy for each flush.
+        self.origin = RequestOrigin()
+        # Whether a call of `flush` is scheduled.
+        self._is_flush_scheduled = False
+        # An empty context for that callback. Otherwise the event loop would copy the current context each
+        # time.
         self._context = Context()
         self._keepalive = keepalive
-        self._heard_at = self._check_at = 0.0
-        # When the ping was sent that the peer has not answered yet.
+        # The loop time at which data last arrived, and the loop time at which `_timer` is due.
+        self._last_received_at = self._check_at = 0.0
+        # When the keep-alive ping was sent after which no data has arrived yet, or None.
         self._pinged_at: float | None = None
+        # Whether that ping has timed out, and the extra wait of _GRACE_SECONDS has begun.
         self._overdue = False
         self._timer: asyncio.TimerHandle | None = None
-        # Data that waits for the connection's next turn, and where to go on in it. Bound: one read.
+        # Received data that is not parsed yet, each chunk with the offset at which to continue. None if there
+        # is none. Reading is paused meanwhile, so it holds about one read.
         self._backlog: deque[tuple[bytes, int]] | None = None
 
     @property
     def keepalive(self) -> Keepalive:
-        """The keep-alive that is in force."""
+        """The keep-alive settings that apply now. Those in `origin` override the connection's own."""
         return self.origin.keepalive or self._keepalive
 
     @property
-    def reads_in_turns(self) -> bool:
-        """Whether a large read is handled over several turns of the loop."""
+    def slices_reads(self) -> bool:
+        """Whether a large read is parsed over several event loop iterations."""
         return True
 
     def handle(self, event: Event) -> None:
-        """One event of the peer."""
+        """Handles one HTTP/2 event. Subclasses implement it."""
         raise NotImplementedError
 
-    def lost(self, why: str) -> None:
-        """The connection has ended."""
+    def on_disconnected(self, why: str) -> None:
+        """Handles the end of the connection, for the reason `why`. Subclasses implement it."""
         raise NotImplementedError
 
     # asyncio calls these.
@@ -98,22 +115,25 @@ class Link(asyncio.Protocol):
         self.transport = cast("asyncio.Transport", transport)
         self.peer_certificate = transport.get_extra_info("peer_certificate")
         self.origin = origin_of(transport)
-        self._heard_at = self.loop.time()
+        self._last_received_at = self.loop.time()
         self._check_later(self._keepalive.interval_ms / 1000)
         self.flush()
 
     def data_received(self, data: bytes) -> None:
         if self._backlog is not None:
             self._backlog.append((data, 0))
-        elif len(data) <= _SLICE_BYTES or not self.reads_in_turns:
+        elif len(data) <= _SLICE_BYTES or not self.slices_reads:
             self.receive(data)
         else:
             self._backlog = deque([(data, 0)])
-            self._take_turn(self._backlog, is_paused=False)
+            self._parse_backlog(self._backlog, is_paused=False)
 
-    def _take_turn(self, backlog: deque[tuple[bytes, int]], is_paused: bool) -> None:
-        """Works on the backlog. The socket is not read while some of it is left."""
-        until = perf_counter() + TURN_SECONDS
+    def _parse_backlog(self, backlog: deque[tuple[bytes, int]], is_paused: bool) -> None:
+        """Parses the backlog for one time slice.
+
+        If some is left, pauses reading and continues in the next iteration.
+        """
+        until = perf_counter() + _READ_BUDGET_SECONDS
         while self.transport is not None:
             data, at = backlog.popleft()
             stop = at + self.http2.missing_bytes + _SLICE_BYTES
@@ -124,7 +144,7 @@ class Link(asyncio.Protocol):
                 break
         if self.transport is not None and backlog:
             self.transport.pause_reading()
-            self.loop.call_soon(self._take_turn, backlog, True)
+            self.loop.call_soon(self._parse_backlog, backlog, True)
             return
         self._backlog = None
         if self.transport is not None and is_paused:
@@ -132,16 +152,17 @@ class Link(asyncio.Protocol):
 
     def receive(self, data: bytes) -> None:
         """Handles the peer's next bytes."""
-        self._heard_at = now = self.loop.time()
+        self._last_received_at = now = self.loop.time()
         self._handle_all(self.http2.receive(data, now))
-        if self.sender.out:
+        if self.sender.output:
             self.flush_soon()
 
     def _handle_all(self, events: list[Event]) -> None:
         handle = self.handle
         for event in events:
             if event[0] == CLOSED:
-                self.end(event[2].reason)
+                _, _, failure, _ = event
+                self.end(failure.reason)
                 return
             handle(event)
 
@@ -154,34 +175,34 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         if self.transport is not None:
-            self._disconnected(str(error) if isinstance(error, Refusal) else causes.CLOSED)
+            self._disconnected(str(error) if isinstance(error, ExplainedConnectionError) else causes.CLOSED)
 
-    # Those who send call these.
+    # Code that sends calls these.
 
     def flush_soon(self) -> None:
-        """Writes the output at the end of this turn of the event loop."""
-        if not self._flushing:
-            self._flushing = True
+        """Schedules one `flush` for all output of this event loop iteration."""
+        if not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
             self.loop.call_soon(self.flush, context=self._context)
 
     def flush(self) -> None:
-        """Writes the output."""
-        self._flushing = False
+        """Writes the pending output to the transport."""
+        self._is_flush_scheduled = False
         transport = self.transport
         sender = self.sender
         if transport is not None:
-            # Data that waits for its turn follows while the transport does not pause.
+            # Keep writing the streams' queued data until the transport pauses or the windows are used up.
             while data := sender.take_output():
                 # uvloop raises for a transport that has failed, before it reports the loss.
                 if not transport.is_closing():
                     transport.write(data)
-                if not sender.turns:
+                if not sender.ready_streams:
                     break
             if sender.events:
                 self._handle_all(sender.take_events())
 
     def end(self, why: str) -> None:
-        """Writes the output and disconnects."""
+        """Writes the pending output, and closes the connection gracefully."""
         transport = self.transport
         if transport is not None:
             self.flush()
@@ -193,7 +214,7 @@ class Link(asyncio.Protocol):
         self.transport = None
         if self._timer is not None:
             self._timer.cancel()
-        self.lost(why)
+        self.on_disconnected(why)
         self.sender.discard()
 
     def _check_alive(self) -> None:
@@ -207,10 +228,12 @@ class Link(asyncio.Protocol):
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
         may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
-        wait = interval - (now - self._heard_at)
-        if self._pinged_at is not None and self._heard_at >= self._pinged_at:
+        # The seconds until the next check.
+        wait = interval - (now - self._last_received_at)
+        if self._pinged_at is not None and self._last_received_at >= self._pinged_at:
             self._pinged_at = None
         if wait > 0 or not (keepalive.without_calls or self.http2.streams):
+            # No ping is due.
             self._pinged_at = None
             wait = max(wait, interval / 4)
         elif self._pinged_at is None:
@@ -222,13 +245,14 @@ class Link(asyncio.Protocol):
         elif now - self._pinged_at < timeout:
             wait = min(interval, timeout - (now - self._pinged_at))
         elif may_pause and is_acknowledged(self.transport):
+            # The peer's process is paused, but its machine is alive.
             self._pinged_at = None
             wait = interval
         elif not self._overdue or has_unread(self.transport):
             self._overdue = True
             wait = _GRACE_SECONDS
         else:
-            self.abort(causes.FELL_SILENT)
+            self.abort(causes.STOPPED_RESPONDING)
             return
         self._check_later(wait)
 
@@ -244,7 +268,7 @@ class Link(asyncio.Protocol):
         self._timer = self.loop.call_later(seconds, self._check_alive)
 
     def abort(self, why: str) -> None:
-        """Disconnects at once; what was not sent is lost."""
+        """Closes the connection at once, and discards unsent output."""
         transport = self.transport
         if transport is not None:
             transport.abort()

@@ -1,77 +1,82 @@
-"""Owners of streams whose bodies nobody reads."""
+"""Handlers for HTTP/2 requests whose bodies the server discards.
+
+`ServerConnection` passes a stream's events to the stream's `owner`, which is normally the running call. The
+two classes here are owners too, and have the same four event methods.
+"""
 
 from typing import Final
 
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc.heads import Refusal
+from orchestra.aio.http2.grpc.heads import HttpRejection
 from orchestra.aio.http2.sending import Sender
-from orchestra.aio.http2.stream import Stream
+from orchestra.aio.http2.stream import Http2Stream
 
 _DROPPED_BYTES_MAX: Final = 8 << 20
 
 
 class UnreadBody:
-    """Drops the rest of a request that has its answer.
+    """Discards the rest of a request body after the response has been sent.
 
-    RFC 9113 §8.1 allows a reset at once, but curl then throws the answer away. So only a long rest gets one.
+    RFC 9113 §8.1 allows resetting the stream at once, but curl then throws the response away. So the stream
+    is reset only if more than _DROPPED_BYTES_MAX follow.
     """
 
-    __slots__ = ("_left", "_sender", "_stream")
+    __slots__ = ("_bytes_left", "_sender", "_stream")
 
-    def __init__(self, sender: Sender, stream: Stream) -> None:
+    def __init__(self, sender: Sender, stream: Http2Stream) -> None:
         self._sender = sender
         self._stream = stream
-        self._left = _DROPPED_BYTES_MAX
+        self._bytes_left = _DROPPED_BYTES_MAX
 
     def drop(self, size: int) -> None:
-        """Lets the client send as many bytes again, or tells it to stop."""
-        self._left -= size
-        if self._left < 0:
-            self.give_up()
+        """Discards `size` bytes and reopens the window, or resets the stream after too many bytes."""
+        self._bytes_left -= size
+        if self._bytes_left < 0:
+            self.expire_if_incomplete()
         else:
             self._sender.consumed(self._stream, size)
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """The client has sent data, or its end."""
+        """Handles a DATA frame of the request."""
         self.drop(len(data))
 
-    def give_up(self) -> None:
-        """The request does not end."""
+    def expire_if_incomplete(self) -> None:
+        """Resets the stream, because the request takes too long to end."""
         self._sender.reset_when_sent(self._stream, ErrorCode.NO_ERROR)
 
-    def dropped(self) -> None:
-        """The client has cancelled the request or disconnected."""
+    def on_cancelled(self) -> None:
+        """Does nothing: there is no work to stop when the client cancels the request or disconnects."""
 
-    def has_room(self) -> None:
-        """Everything has been sent."""
+    def on_writable(self) -> None:
+        """Does nothing: no writer waits for flow control."""
 
 
-class PlainRequest:
-    """Reads a request that is no gRPC call to its end, and refuses it then: the port serves nothing else."""
+class RejectedRequest:
+    """On a port that serves only gRPC, reads any other request to its end and then rejects it."""
 
-    __slots__ = ("_refusal", "_sender", "_stream")
+    __slots__ = ("_rejection", "_sender", "_stream")
 
-    def __init__(self, sender: Sender, stream: Stream, refusal: Refusal) -> None:
+    def __init__(self, sender: Sender, stream: Http2Stream, rejection: HttpRejection) -> None:
         self._sender = sender
         self._stream = stream
-        self._refusal = refusal
+        self._rejection = rejection
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """The caller has sent data, or its end."""
+        """Discards a DATA frame of the request, and sends the rejection after the last one."""
         if data:
             self._sender.consumed(self._stream, len(data))
         if ended:
-            block, body = self._refusal
+            block, body = self._rejection
             self._sender.send_headers(self._stream, block, end=not body)
             if body:
                 self._sender.send_data(self._stream, body, end=True)
 
-    def give_up(self) -> None:
-        """The request does not end."""
+    def expire_if_incomplete(self) -> None:
+        """Resets the stream, because the request takes too long to end."""
         self._sender.reset(self._stream, ErrorCode.CANCEL)
 
-    def dropped(self) -> None:
-        """The caller has cancelled the request or disconnected."""
+    def on_cancelled(self) -> None:
+        """Does nothing: there is no work to stop when the client cancels the request or disconnects."""
 
-    def has_room(self) -> None:
-        """Everything has been sent."""
+    def on_writable(self) -> None:
+        """Does nothing: no writer waits for flow control."""

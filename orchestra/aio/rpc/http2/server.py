@@ -1,4 +1,9 @@
-"""Http2Server: the server of Orchestra's own engine."""
+"""The server of Orchestra's own gRPC implementation. It implements `rpc.contract.EngineServer`.
+
+`RpcServer` creates it. It opens the listening sockets and connects the other parts: an `Acceptor` runs the
+TLS handshakes, a `ServerConnection` serves each HTTP/2 connection, an `Http1Handover` serves each HTTP/1
+connection, and all of them share one `ServerState`.
+"""
 
 import asyncio
 import contextlib
@@ -9,10 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import Method, Tls
-from orchestra.aio.rpc.http2.accepting import Acceptor, Arrival
-from orchestra.aio.rpc.http2.handover import Handover
+from orchestra.aio.rpc.http2.accepting import Acceptor, PendingConnection
+from orchestra.aio.rpc.http2.handover import Http1Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.http2.sockets import bind, connections_max
@@ -25,20 +30,25 @@ from orchestra.aio.rpc.limits import (
     STREAMS_PER_CONNECTION_MAX,
     Keepalive,
 )
-from orchestra.aio.rpc.web import Web
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.addresses import host_and_port
 
 _BACKLOG: Final = 1024
-# Far below any timeout of a keep-alive.
-_PING_PACE_SECONDS: Final = 0.1
+# The delay for acknowledging a ping that closely follows another. It is far below any keep-alive timeout.
+_PING_DELAY_SECONDS: Final = 0.1
 
 
 class Http2Server:
-    """Serves methods, by path, on one address. Bound: calls_max calls at a time, on all connections.
+    """Serves gRPC methods, and optionally plain HTTP requests, on one port.
 
-    tls: None: without. Raises: UsageError for certificates that cannot be used.
-    is_guarded: a Guard marks the connections of known callers; others give way when the port is full.
-    web: answers the requests that are no gRPC calls. Without it, the port speaks only HTTP/2.
+    methods: the gRPC methods, by path.
+    calls_max: the limit of concurrent calls on all connections together.
+    tls: None for plain text only.
+    is_guarded: callers are authenticated. At the connection limit, an unauthenticated connection is then
+    closed to
+        make room for a new one.
+    web: answers the requests that are not gRPC calls. Without it, the port accepts only HTTP/2.
+    Raises: UsageError for certificates that cannot be used.
     """
 
     def __init__(
@@ -51,15 +61,15 @@ class Http2Server:
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         tls: Tls | None = None,
         is_guarded: bool = False,
-        web: Web | None = None,
+        web: HttpHandler | None = None,
     ) -> None:
         self._state = ServerState(
             methods,
-            Limits(
+            Http2Limits(
                 streams_max=STREAMS_PER_CONNECTION_MAX,
                 header_list_bytes_max=METADATA_BYTES_MAX,
                 header_block_bytes_max=METADATA_BYTES_MAX,
-                ping_pace_seconds=_PING_PACE_SECONDS,
+                ping_delay_seconds=_PING_DELAY_SECONDS,
             ),
             keepalive,
             calls_max,
@@ -72,18 +82,21 @@ class Http2Server:
             tls,
             self._state.connections,
             connections_max(),
-            self._state.drop_stranger if is_guarded else bool,
-            partial(Handover, self._state) if web else None,
+            self._state.close_oldest_unauthenticated if is_guarded else None,
+            partial(Http1Handover, self._state) if web else None,
         )
         self._servers: list[asyncio.Server] = []
 
     @property
     def accepted(self) -> int:
-        """The number of connections that it has accepted."""
+        """The number of connections that the server has accepted."""
         return self._acceptor.accepted
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
-        """Listens on HOST:PORT (port 0: a free one) or unix:PATH; returns the port. Raises: OSError."""
+        """Listens on HOST:PORT or unix:PATH, and on the same port of `further_hosts`. Returns the port.
+
+        Port 0 selects a free port. Raises: OSError.
+        """
         loop = asyncio.get_running_loop()
         accept: Callable[[], asyncio.Protocol] = self._acceptor.accept
         if listen.startswith("unix:"):
@@ -102,38 +115,42 @@ class Http2Server:
         return port
 
     async def listen_on(self, bound: socket.socket) -> None:
-        """Accepts connections on a further TCP socket, which it closes when it stops."""
+        """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)
         )
 
-    def divert(self, elsewhere: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
-        """Offers each new connection with its first bytes, and forgets it if `elsewhere` returns true."""
-        self._acceptor.divert = elsewhere
+    def divert(self, callback: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
+        """Offers each new connection and its first bytes to a callback, which can pass it to another process.
+
+        If the callback returns True, this server drops the connection.
+        """
+        self._acceptor.divert = callback
 
     async def adopt(self, connected: socket.socket, first: bytes) -> None:
         """Serves a connection from which another process has read the first bytes. Raises: OSError."""
-        arrival = partial(Arrival, self._acceptor, first)
-        await asyncio.get_running_loop().connect_accepted_socket(arrival, connected)
+        make_pending = partial(PendingConnection, self._acceptor, first)
+        await asyncio.get_running_loop().connect_accepted_socket(make_pending, connected)
 
-    def send_away(self) -> None:
-        """Asks the clients of HTTP/2 to make new calls on new connections. Open calls continue."""
+    def drain_connections(self) -> None:
+        """Sends GOAWAY, so that HTTP/2 clients make new calls on new connections. Open calls continue."""
         for connection in tuple(self._state.connections):
             connection.go_away()
 
     def renew_tls(self, tls: Tls) -> None:
-        """Takes other certificates and TLS settings for new connections; those that are open go on.
+        """Changes the certificates and TLS settings for new connections. Open connections continue.
 
-        Raises: UsageError, and keeps the present ones.
+        Raises: UsageError, and then keeps the old settings.
         """
         self._acceptor.renew(tls)
 
     async def stop(self, grace_seconds: float) -> None:
-        """Refuses new calls; ends those that still run after the grace."""
+        """Refuses new calls, and ends the calls that still run after `grace_seconds`."""
         try:
-            # asyncio leaks a connection that it has accepted if its server closes before the next turn. A
-            # task that a timer wakes runs after that turn's work, and before anything else is accepted.
+            # asyncio leaks an accepted connection if its server closes before the next event loop iteration.
+            # A task that a timer wakes runs after that iteration's callbacks, and before anything else is
+            # accepted.
             await asyncio.sleep(0.001)
         finally:
             for server in self._servers:

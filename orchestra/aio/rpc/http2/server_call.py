@@ -1,53 +1,86 @@
-"""The server's end of a call: it runs the handler, and sends its responses and status."""
+"""One call on Orchestra's own gRPC server. It implements `rpc.contract.Context` for the method's handler.
+
+`ServerConnection` creates the call, and passes it the events of its HTTP/2 stream. The call runs the handler
+in a
+task: at once for streamed requests, and otherwise when the single request is complete. It then sends the
+responses and the status.
+"""
 
 import asyncio
 from typing import Any, Final, NoReturn
 
-from orchestra.aio.http2.connection import Stream
+from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.heads import RequestHead
-from orchestra.aio.http2.grpc.inbox import Inbox, only_message
+from orchestra.aio.http2.grpc.heads import RequestHeaders
+from orchestra.aio.http2.grpc.inbox import MessageBuffer, single_small_message
 from orchestra.aio.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, Origin
-from orchestra.aio.rpc.http2.link import WRITE_BYTES, Link, peer_of
+from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, RequestOrigin
+from orchestra.aio.rpc.http2.link import LARGE_WRITE_BYTES, BaseConnection, peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
 
-# What a handler may raise without ending the process.
-_ORDINARY: Final = (asyncio.CancelledError, Exception)
+# The exceptions of a handler that do not end the process, unlike KeyboardInterrupt and SystemExit.
+_NON_FATAL_ERRORS: Final = (asyncio.CancelledError, Exception)
 
 
 class ServerCall:
-    """A call, as its handler sees it: see contract.Context."""
+    """The server's state of one call. It is also the async iterator of the call's streamed requests."""
 
     __slots__ = (
-        "_begun", "_closed", "_deadline", "_ended", "_first", "_inbox", "_packs", "_room", "_status",
-        "_trailing", "_waiter", "connection", "head", "method", "server", "stream", "task",
+        "_closed",
+        "_compresses",
+        "_deadline",
+        "_first_message",
+        "_has_request_ended",
+        "_has_sent_headers",
+        "_messages",
+        "_status",
+        "_trailing",
+        "_waiter",
+        "_writable",
+        "connection",
+        "method",
+        "request_headers",
+        "server",
+        "stream",
+        "task",
     )  # fmt: skip
 
     def __init__(
-        self, server: ServerState, connection: Link, stream: Stream, head: RequestHead, method: Method | None
+        self,
+        server: ServerState,
+        connection: BaseConnection,
+        stream: Http2Stream,
+        headers: RequestHeaders,
+        method: Method | None,
     ) -> None:
         self.server = server
         self.connection = connection
         self.stream = stream
-        self.head = head
+        self.request_headers = headers
+        # The Method. It is None only for an unknown path, and the connection then fails the call at once.
         self.method: Any = method
+        # The handler's task. None before it starts, and after the call has ended.
         self.task: asyncio.Task[None] | None = None
-        # A small request that arrives in one piece needs no inbox. It is read before those of the inbox.
-        self._first: bytes | None = None
-        self._inbox: Inbox | None = None
-        # The caller sends no more messages.
-        self._ended = False
+        # A small streamed request that arrives in one frame is kept here, which avoids creating a
+        # MessageBuffer. It precedes all messages in the buffer.
+        self._first_message: bytes | None = None
+        self._messages: MessageBuffer | None = None
+        # Whether the caller has finished sending.
+        self._has_request_ended = False
+        # The futures on which `read` waits for a message, and on which `write` waits for flow control.
         self._waiter: asyncio.Future[None] | None = None
-        self._room: asyncio.Future[None] | None = None
-        self._begun = self._packs = False
+        self._writable: asyncio.Future[None] | None = None
+        self._has_sent_headers = False
+        self._compresses = False
+        # Whether the call has ended: its status was sent, or the caller has gone.
         self._closed = False
+        # The code and the message that the handler has passed to `abort`.
         self._status: tuple[Code, str] | None = None
         self._trailing: Metadata = ()
         self._deadline: asyncio.TimerHandle | None = None
@@ -55,82 +88,83 @@ class ServerCall:
     # The connection calls these.
 
     def begin(self) -> None:
-        """The caller's request has begun."""
+        """Starts the deadline's timer, and the handler if the method streams its requests."""
         loop = self.connection.loop
-        if self.head.timeout_seconds is not None:
-            self._deadline = loop.call_later(self.head.timeout_seconds, self._expire)
+        if self.request_headers.timeout_seconds is not None:
+            self._deadline = loop.call_later(self.request_headers.timeout_seconds, self._expire)
         if self.method.streams_requests:
-            self.task = asyncio.Task(self._stream(self), loop=loop, name=self.head.path)
+            self.task = asyncio.Task(self._run_streaming(self), loop=loop, name=self.request_headers.path)
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """The caller has sent data, or its end."""
+        """Handles a DATA frame of the request. `ended` means that it is the last one."""
         if self._closed:
             return
         streams_requests = self.method.streams_requests
-        if streams_requests and not data and self._inbox is None:
-            self._ended = ended
+        if streams_requests and not data and self._messages is None:
+            self._has_request_ended = ended
             self._wake()
             return
-        if self._inbox is None and self._first is None and (ended or streams_requests):
-            message = only_message(data, self.server.request_bytes_max)
+        # The fast path, for a frame that holds exactly one small message.
+        if self._messages is None and self._first_message is None and (ended or streams_requests):
+            message = single_small_message(data, self.server.request_bytes_max)
             if message is not None:
-                self._ended = ended
+                self._has_request_ended = ended
                 if streams_requests:
-                    self._first = message
+                    self._first_message = message
                     self.connection.sender.consumed(self.stream, len(data))
                     self._wake()
                 else:
                     self._run(message)
                 return
         try:
-            if self._inbox is None:
-                self._inbox = self._new_inbox()
+            if self._messages is None:
+                self._messages = self._new_message_buffer()
             if data:
-                self._inbox.receive(data)
+                self._messages.receive(data)
             if ended:
-                self._inbox.end()
+                self._messages.end()
                 if not streams_requests and self.task is None:
-                    self._run(self._inbox.take())
+                    self._run(self._messages.take())
         except BadMessage as bad:
             self.fail(bad.code, bad.reason)
             return
-        self._ended = ended
+        self._has_request_ended = ended
         if streams_requests:
             self._wake()
 
-    def _new_inbox(self) -> Inbox:
-        return Inbox(
+    def _new_message_buffer(self) -> MessageBuffer:
+        return MessageBuffer(
             self.connection.sender,
             self.stream,
             self.server.request_bytes_max,
             single=not self.method.streams_requests,
-            compressible=self.head.is_compressible,
+            compressible=self.request_headers.is_compressible,
         )
 
     def _run(self, message: bytes) -> None:
         """Starts the handler of a method with one request."""
-        run = self._stream if self.method.streams_responses else self._unary
-        self.task = asyncio.Task(run(message), loop=self.connection.loop, name=self.head.path)
+        run = self._run_streaming if self.method.streams_responses else self._run_unary
+        self.task = asyncio.Task(run(message), loop=self.connection.loop, name=self.request_headers.path)
 
-    def give_up(self) -> None:
-        """Ends a call whose single request does not end."""
+    def expire_if_incomplete(self) -> None:
+        """Fails a call that has been open for a long time, and whose single request is still incomplete."""
         if self.task is None:
             self.fail(Code.DEADLINE_EXCEEDED, "the request did not end in time")
 
-    def dropped(self) -> None:
-        """The caller has cancelled the call or disconnected."""
+    def on_cancelled(self) -> None:
+        """Cancels the handler, because the caller has cancelled the call or disconnected."""
         if not self._closed:
             if self.task is not None:
                 self.task.cancel()
             self._close()
 
-    def has_room(self) -> None:
-        """What write() waits for has been sent."""
-        if self._room is not None and not self._room.done():
-            self._room.set_result(None)
+    def on_writable(self) -> None:
+        """Wakes `write`, whose queued data has been sent."""
+        if self._writable is not None and not self._writable.done():
+            self._writable.set_result(None)
 
     def fail(self, code: Code, details: str) -> None:
-        """Ends the call with an error, whatever its handler does."""
+        """Ends the call with an error, and cancels its handler."""
         task = self.task
         self._finish(code, details, ())
         if task is not None:
@@ -141,13 +175,14 @@ class ServerCall:
 
     def _close(self) -> None:
         self._closed = True
-        # Without these cycles, the call's memory is freed at once. A task's context holds its call.
+        # Break the reference cycles, so that the call's memory is freed at once. The task's context refers to
+        # it.
         self.stream.owner = self.task = None
         if self._deadline is not None:
             self._deadline.cancel()
-        if self._waiter is not None or self._room is not None:
+        if self._waiter is not None or self._writable is not None:
             self._wake()
-            self.has_room()
+            self.on_writable()
         self.server.ended(self)
 
     def _wake(self) -> None:
@@ -157,10 +192,10 @@ class ServerCall:
 
     # The handler's task.
 
-    async def _unary(self, message: bytes) -> None:
+    async def _run_unary(self, message: bytes) -> None:
         method = self.method
         try:
-            response = await method.behave(parsed(message, method.decode), self)
+            response = await method.handler(parsed(message, method.decode), self)
             if type(response) is not bytes:
                 response = method.encode(response)
         except BaseException as error:  # noqa: BLE001 - the outermost frame of a call answers everything
@@ -173,22 +208,28 @@ class ServerCall:
         if size > self.server.response_bytes_max:
             self._finish(*self._too_large(size), ())
             return
-        data = framed(response, self._packs)
-        trailers = heads.trailers_block(Code.OK, "", self._trailing) if self._trailing else heads.OK
+        data = framed(response, self._compresses)
+        trailers = (
+            heads.trailers_block(Code.OK, "", self._trailing) if self._trailing else heads.OK_TRAILERS_BLOCK
+        )
         sender = self.connection.sender
-        if self._begun:
+        if self._has_sent_headers:
             sender.send_data(stream, data)
             sender.send_headers(stream, trailers, end=True)
         else:
-            sender.respond(stream, heads.RESPONSE, data, trailers)
-        self._sent_all()
+            sender.respond(stream, heads.DEFAULT_RESPONSE_BLOCK, data, trailers)
+        self._close_after_response()
 
-    async def _stream(self, request: Any) -> None:
+    async def _run_streaming(self, request: Any) -> None:
+        """Runs a streaming handler.
+
+        `request` is the encoded request, or this call as the iterator of requests.
+        """
         method = self.method
         try:
             if request is not self:
                 request = parsed(request, method.decode)
-            response = await method.behave(request, self)
+            response = await method.handler(request, self)
             if not method.streams_responses:
                 await self.write(response)
         except BaseException as error:  # noqa: BLE001 - the outermost frame of a call answers everything
@@ -197,7 +238,8 @@ class ServerCall:
         self._finish(Code.OK, "", self._trailing)
 
     def _failed(self, error: BaseException) -> None:
-        if self._closed and isinstance(error, _ORDINARY):
+        """Sends the status for an exception that the handler has raised."""
+        if self._closed and isinstance(error, _NON_FATAL_ERRORS):
             return
         if isinstance(error, Aborted):
             code, details = self._status or (Code.UNKNOWN, "")
@@ -207,7 +249,7 @@ class ServerCall:
         elif isinstance(error, asyncio.CancelledError):
             self._finish(Code.CANCELLED, "the server has cancelled the call", ())
         elif isinstance(error, Exception):
-            log.error("internal error in a call", error, method=self.head.path)
+            log.error("internal error in a call", error, method=self.request_headers.path)
             self._finish(Code.UNKNOWN, "the server failed: see its log", ())
         else:
             self._finish(Code.UNAVAILABLE, "the server is stopping", ())
@@ -218,12 +260,13 @@ class ServerCall:
         if self._closed:
             return
         block = heads.trailers_block(code, details, trailing)
-        if not self._begun:
-            block = heads.RESPONSE + block
+        if not self._has_sent_headers:
+            # gRPC's Trailers-Only response has the headers and the status in one block.
+            block = heads.DEFAULT_RESPONSE_BLOCK + block
         self.connection.sender.send_headers(stream, block, end=True)
-        self._sent_all()
+        self._close_after_response()
 
-    def _sent_all(self) -> None:
+    def _close_after_response(self) -> None:
         connection = self.connection
         stream = self.stream
         if not stream.remote_ended:
@@ -241,7 +284,7 @@ class ServerCall:
     # The handler calls these.
 
     def invocation_metadata(self) -> Metadata:
-        return self.head.metadata
+        return self.request_headers.metadata
 
     def time_remaining(self) -> float | None:
         if self._deadline is None:
@@ -254,18 +297,18 @@ class ServerCall:
     def peer_certificate(self) -> bytes | None:
         return self.connection.peer_certificate
 
-    def origin(self) -> Origin:
+    def origin(self) -> RequestOrigin:
         return self.connection.origin
 
     def trailing_metadata(self) -> Metadata:
         return self._trailing
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
-        if not self._begun and not self._closed:
-            self._begun = True
+        if not self._has_sent_headers and not self._closed:
+            self._has_sent_headers = True
             if COMPRESSED in metadata:
-                self._packs = self.head.accepts_gzip
-                if not self._packs:
+                self._compresses = self.request_headers.accepts_gzip
+                if not self._compresses:
                     metadata = tuple(each for each in metadata if each != COMPRESSED)
             self.connection.sender.send_headers(self.stream, heads.response_block(metadata))
             self.connection.flush_soon()
@@ -283,23 +326,23 @@ class ServerCall:
         return message
 
     async def read(self) -> Any:
-        while self._first is None and not self._inbox:
-            if self._ended:
+        while self._first_message is None and not self._messages:
+            if self._has_request_ended:
                 return EOF
             if self._closed:
                 raise CallError(Code.CANCELLED, "the call has ended")
             self._waiter = self.connection.loop.create_future()
             await self._waiter
         try:
-            data, self._first = self._first, None
+            data, self._first_message = self._first_message, None
             if data is None:
-                assert self._inbox is not None
-                data = self._inbox.take()
+                assert self._messages is not None
+                data = self._messages.take()
             message = parsed(data, self.method.decode)
         except BadMessage as bad:
             self.fail(bad.code, bad.reason)
             raise CallError(bad.code, bad.reason) from None
-        if self.connection.sender.out:
+        if self.connection.sender.output:
             self.connection.flush_soon()
         return message
 
@@ -312,17 +355,18 @@ class ServerCall:
         if self._closed:
             raise CallError(Code.CANCELLED, "the call has ended")
         connection = self.connection
-        if not self._begun:
-            self._begun = True
-            connection.sender.send_headers(self.stream, heads.RESPONSE)
-        if connection.sender.send_data(self.stream, framed(message, self._packs)):
+        if not self._has_sent_headers:
+            self._has_sent_headers = True
+            connection.sender.send_headers(self.stream, heads.DEFAULT_RESPONSE_BLOCK)
+        if connection.sender.send_data(self.stream, framed(message, self._compresses)):
             connection.flush_soon()
-            if size > WRITE_BYTES - PREFIX_BYTES:
+            # Yield after a large message, so that it is flushed before the handler produces more.
+            if size > LARGE_WRITE_BYTES - PREFIX_BYTES:
                 await asyncio.sleep(0)
             return
         connection.flush_soon()
-        self._room = connection.loop.create_future()
-        await self._room
+        self._writable = connection.loop.create_future()
+        await self._writable
         if self._closed:
             raise CallError(Code.CANCELLED, "the call has ended")
 

@@ -1,39 +1,47 @@
-"""The server's end of a connection: it starts a call for each stream, and passes events on to it."""
+"""One HTTP/2 connection of Orchestra's own gRPC server.
+
+For each new stream it creates an object that becomes the stream's `owner` and receives its events: a
+`ServerCall` for a gRPC call, and for any other request an `Http2Request`, or a `RejectedRequest` if the port
+serves only gRPC. The base class does the I/O and the keep-alive.
+"""
 
 import asyncio
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.http2 import connection as http2
-from orchestra.aio.http2.connection import Event, Stream
+from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.heads import RequestHead
+from orchestra.aio.http2.grpc.heads import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.rpc.http2.link import Link
-from orchestra.aio.rpc.http2.plain import PlainRequest
+from orchestra.aio.rpc.http2.link import BaseConnection
+from orchestra.aio.rpc.http2.plain import RejectedRequest
 from orchestra.aio.rpc.http2.server_call import ServerCall
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.http2.web_call import WebCall
+from orchestra.aio.rpc.http2.web_call import Http2Request
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
 
 
-def _drop(stream: Stream) -> None:
+def _cancel_owner(stream: Http2Stream) -> None:
     if stream.owner is not None:
-        stream.owner.dropped()
+        stream.owner.on_cancelled()
 
 
-class ServerConnection(Link):
-    """One caller's connection."""
+class ServerConnection(BaseConnection):
+    """The server's side of one client's connection."""
 
     def __init__(self, server: ServerState) -> None:
         super().__init__(client=False, limits=server.limits, keepalive=server.keepalive, memory=server.memory)
         self.server = server
-        # When to look for requests that do not end, and the last stream that was there the last time.
-        self._look_at = 0.0
-        self._seen = 0
-        # The last stream whose request has begun.
-        self._begun = 0
-        self._pong: asyncio.TimerHandle | None = None
+        # The loop time of the next search for incomplete requests, and the highest stream ID at the last
+        # search.
+        self._next_search_at = 0.0
+        self._highest_id_at_last_search = 0
+        # The ID of the newest stream whose request headers have arrived. Headers on older streams are
+        # trailers.
+        self._newest_request_id = 0
+        # The timer for the delayed acknowledgment of a ping.
+        self._ping_ack_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.server.connections[self] = None
@@ -46,26 +54,29 @@ class ServerConnection(Link):
         self.http2.control.drain()
         self.flush_soon()
 
-    def lost(self, why: str) -> None:
+    def on_disconnected(self, why: str) -> None:
         """Cancels all calls of the connection."""
         self.server.connections.pop(self, None)
         self.server.drained(self)
-        call_in_batches(self.http2.streams.values(), _drop)
+        call_in_batches(self.http2.streams.values(), _cancel_owner)
 
     def _check_alive(self) -> None:
         now = self.loop.time()
-        if now >= self._look_at:
-            self._look_at = now + UNARY_SECONDS_MAX
+        if now >= self._next_search_at:
+            self._next_search_at = now + UNARY_SECONDS_MAX
             self._end_unfinished()
         super()._check_alive()
 
     def _end_unfinished(self) -> None:
-        """Ends what was unfinished the last time, too: a request without end must not take a call's place."""
+        """Expires the incomplete requests that were already open at the last search.
+
+        Otherwise a request that never ends would count against the limit of calls forever.
+        """
         streams = self.http2.streams
         for stream in tuple(streams.values()):
-            if stream.id <= self._seen and stream.owner is not None:
-                stream.owner.give_up()
-        self._seen = max(streams, default=0)
+            if stream.id <= self._highest_id_at_last_search and stream.owner is not None:
+                stream.owner.expire_if_incomplete()
+        self._highest_id_at_last_search = max(streams, default=0)
         self.flush_soon()
 
     def handle(self, event: Event) -> None:
@@ -76,51 +87,53 @@ class ServerConnection(Link):
                 if call is not None:
                     call.receive(value, ended)
             elif kind == http2.HEADERS:
-                if stream.id > self._begun:
-                    self._begun = stream.id
-                    self._begin(stream, heads.request_head(value), ended)
+                if stream.id > self._newest_request_id:
+                    self._newest_request_id = stream.id
+                    self._begin(stream, heads.parse_request_headers(value), ended)
                 elif call is not None:
                     # Trailers, which end a request.
                     call.receive(b"", True)
             elif kind == http2.RESET:
                 if call is not None:
-                    call.dropped()
-            elif kind == http2.PING_HELD:
-                self._pong = self._pong or self.loop.call_later(value, self._answer_ping)
+                    call.on_cancelled()
+            elif kind == http2.PING_DELAYED:
+                if self._ping_ack_timer is None:
+                    self._ping_ack_timer = self.loop.call_later(value, self._answer_ping)
             elif kind == http2.DRAINED:
                 self.server.drained(self)
-            elif kind == http2.ROOM and call is not None:
-                call.has_room()
+            elif kind == http2.WRITABLE and call is not None:
+                call.on_writable()
         except StreamFailure as failure:
             self.sender.reset(stream, failure.code)
             if call is not None:
-                call.dropped()
+                call.on_cancelled()
 
     def _answer_ping(self) -> None:
-        self._pong = None
+        self._ping_ack_timer = None
         self.http2.control.answer_ping(self.loop.time())
         self.flush()
 
-    def _begin(self, stream: Stream, head: RequestHead, ended: bool) -> None:
+    def _begin(self, stream: Http2Stream, headers: RequestHeaders, ended: bool) -> None:
+        """Creates the owner of a new stream. A request with a `rejection` is not a gRPC call."""
         server = self.server
-        if head.refusal is not None and server.web is not None:
+        if headers.rejection is not None and server.web is not None:
             self._keepalive = WEB_KEEPALIVE
-            stream.owner = request = WebCall(server, self, stream, head)
+            stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)
             return
-        if head.refusal is not None:
-            stream.owner = PlainRequest(self.sender, stream, head.refusal)
+        if headers.rejection is not None:
+            stream.owner = RejectedRequest(self.sender, stream, headers.rejection)
             stream.owner.receive(b"", ended)
             return
-        call = ServerCall(server, self, stream, head, server.methods.get(head.path))
+        call = ServerCall(server, self, stream, headers, server.methods.get(headers.path))
         stream.owner = call
         server.calls.add(call)
         if call.method is None:
             call.fail(Code.UNIMPLEMENTED, "Method not found!")
-        elif not server.has_room(self.http2):
+        elif not server.can_accept_call(self.http2):
             call.fail(Code.RESOURCE_EXHAUSTED, "the server has too many calls")
-        elif not head.is_readable:
-            call.fail(Code.UNIMPLEMENTED, "messages in an unknown encoding: gzip and deflate are known")
+        elif not headers.has_supported_encoding:
+            call.fail(Code.UNIMPLEMENTED, "unsupported message encoding: use gzip or deflate")
         else:
             if call.method.keepalive is not None and call.method.keepalive != self._keepalive:
                 self._change_keepalive(call.method.keepalive)

@@ -1,28 +1,35 @@
-"""What all connections of a server share: its methods, its limits, its calls, and its end."""
+"""The state that all connections of Orchestra's own gRPC server share, and the server's graceful shutdown."""
 
 import asyncio
 from collections.abc import Mapping, Set
 from typing import Any, Final, Protocol
 
-from orchestra.aio.http2.connection import Connection
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.http2.limits import Limits, Memory
-from orchestra.aio.rpc.contract import Method, Origin
+from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
+from orchestra.aio.rpc.contract import Method, RequestOrigin
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.aio.rpc.web import Web
+from orchestra.aio.rpc.web import HttpHandler
 
-# How long a stopping server waits for its callers to hear of it.
+# How long a stopping server waits for its clients to confirm that they have read its GOAWAY.
 _DRAIN_SECONDS_MAX: Final = 1.0
 
 
 class _Call(Protocol):
+    """A running gRPC call or plain HTTP request."""
+
     task: asyncio.Task[None] | None
 
     def fail(self, code: Code, details: str) -> None: ...
 
 
 class _Connection(Protocol):
-    origin: Origin
+    """An established HTTP/2 or HTTP/1 connection.
+
+    `abort` closes it at once, and `end` after its pending output.
+    """
+
+    origin: RequestOrigin
 
     def go_away(self) -> None: ...
 
@@ -32,62 +39,71 @@ class _Connection(Protocol):
 
 
 class ServerState:
-    """What all connections of a server share."""
+    """A server's methods and limits, and its open connections and calls."""
 
     def __init__(
         self,
         methods: Mapping[str, Method],
-        limits: Limits,
+        limits: Http2Limits,
         keepalive: Keepalive,
         calls_max: int,
         request_bytes_max: int,
         response_bytes_max: int,
-        web: Web | None = None,
+        web: HttpHandler | None = None,
     ) -> None:
         self.methods = methods
+        # The handler for requests that are not gRPC calls, if the server has one.
         self.web = web
-        # The Http1Server, which is made for the first connection that needs it.
+        # The Http1Server, which is created for the first HTTP/1 connection.
         self.http1: Any = None
         self.limits = limits
         self.keepalive = keepalive
         self.calls_max = calls_max
         self.request_bytes_max = request_bytes_max
+        # A negative limit means none. gRPC's length prefix cannot express 4 GiB anyway.
         self.response_bytes_max = response_bytes_max if response_bytes_max >= 0 else 1 << 32
-        # In the order of their arrival.
+        # An ordered set, oldest connection first.
         self.connections: dict[_Connection, None] = {}
         self.calls: set[_Call] = set()
-        self.memory = Memory()
+        self.memory = MemoryBudget()
         self.stopping = False
-        # Connections whose callers may still begin calls.
+        # During a shutdown, the connections whose clients have not read the GOAWAY yet, and so may still
+        # start calls.
         self._draining: set[_Connection] = set()
         self._changed = asyncio.Event()
 
     def ended(self, call: _Call) -> None:
-        """A call has ended."""
+        """Records that a call has ended."""
         self.calls.discard(call)
         if self.stopping:
             self._changed.set()
 
     def drained(self, connection: _Connection) -> None:
-        """A connection's caller begins no more calls."""
+        """Records that a connection's client will start no more calls."""
         self._draining.discard(connection)
         self._changed.set()
 
-    def drop_stranger(self) -> bool:
-        """Closes the oldest connection on which no known caller has called; False if there is none."""
-        stranger = next((each for each in self.connections if each.origin.state is None), None)
-        if stranger is not None:
-            stranger.abort("too many connections are open")
-        return stranger is not None
+    def close_oldest_unauthenticated(self) -> bool:
+        """Closes the oldest connection on which no caller has authenticated.
 
-    def has_room(self, connection: Connection) -> bool:
-        """Whether a connection may have another call. Beyond the limit, those that have few still may."""
+        Returns False if there is none.
+        """
+        oldest = next((each for each in self.connections if each.origin.state is None), None)
+        if oldest is not None:
+            oldest.abort("too many connections are open")
+        return oldest is not None
+
+    def can_accept_call(self, connection: Http2Connection) -> bool:
+        """Whether a connection's newest call, which is already in `calls`, may run.
+
+        Above the server's limit, a connection may still use its equal share of that limit.
+        """
         if len(self.calls) <= self.calls_max:
             return True
         return len(connection.streams) * len(self.connections) <= self.calls_max
 
     async def stop(self, grace_seconds: float) -> None:
-        """Refuses new calls; ends those that still run after the grace."""
+        """Refuses new calls, and ends the calls that still run after `grace_seconds`."""
         self.stopping = True
         self._draining = set(self.connections)
         for connection in tuple(self.connections):
@@ -102,7 +118,7 @@ class ServerState:
         for connection in tuple(self.connections):
             connection.end("the server has stopped")
 
-    async def _wait(self, seconds: float, until_empty: Set[Any]) -> None:
+    async def _wait(self, seconds: float, until_empty: Set[object]) -> None:
         try:
             async with asyncio.timeout(seconds):
                 while until_empty:

@@ -1,4 +1,7 @@
-"""TCP sockets for a host and a port: connected ones for channels, bound ones for servers."""
+"""TCP socket helpers for Orchestra's own gRPC client and server.
+
+They connect and bind sockets, and query the kernel about a connection's state for the keep-alive.
+"""
 
 import asyncio
 import contextlib
@@ -12,23 +15,27 @@ from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.limits import CONNECTIONS_MAX
 from orchestra.base.system.portability import IS_LINUX
 
-# An address that this machine does not have, such as localhost's ::1 where IPv6 is off.
-_NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-# One packet may be lost, or on its way.
+# The errors of binding an address that this machine does not have, such as localhost's ::1 where IPv6 is off.
+_ADDRESS_UNAVAILABLE_ERRORS: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+# With this many unanswered TCP retransmissions or probes, the peer counts as gone. A single one may be lost.
 _UNANSWERED_MAX: Final = 2
+# With more than this in the socket's send queue, the connection counts as uploading.
 _UPLOAD_BYTES_MIN: Final = 4096
 
 
 def connections_max() -> int:
-    """How many connections a server takes. A master has three servers, and its log needs descriptors too."""
-    # Windows lacks the module, and its clients need the rest of this one.
+    """Returns how many connections a server accepts: at most 30% of the limit on file descriptors.
+
+    A control-plane process runs three servers, and its write-ahead log needs file descriptors too.
+    """
+    # Imported here because Windows lacks this module, and clients on Windows use the other functions.
     import resource
 
     return min(CONNECTIONS_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 3 // 10)
 
 
 def is_acknowledged(transport: asyncio.BaseTransport) -> bool:
-    """Whether the other machine's kernel confirms what is sent to it, whatever its program does."""
+    """Whether the peer's kernel still acknowledges TCP segments, even if the peer's process is paused."""
     connected = transport.get_extra_info("socket")
     if connected is None or transport.is_closing():
         return False
@@ -36,16 +43,20 @@ def is_acknowledged(transport: asyncio.BaseTransport) -> bool:
 
 
 def acknowledges(connected: socket.socket) -> bool:
-    """Does what `is_acknowledged` does, for a socket."""
+    """Works like `is_acknowledged`, but takes a socket."""
     if connected.family == socket.AF_UNIX:
         return True
-    # The first bytes of tcp_info. Probes ask a receiver whose buffer is full. Source: linux/tcp.h.
+    # The first four fields of tcp_info. Probes are sent to a receiver whose buffer is full. Source:
+    # linux/tcp.h.
     _, _, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
     return bool(max(retransmits, probes) < _UNANSWERED_MAX)
 
 
 def is_uploading(transport: asyncio.BaseTransport) -> bool:
-    """Whether much is on its way to the other machine, and arrives: a ping would wait behind it."""
+    """Whether much data is queued for a peer that acknowledges it.
+
+    A ping would be delayed behind that data.
+    """
     import fcntl
     import termios
 
@@ -56,7 +67,10 @@ def is_uploading(transport: asyncio.BaseTransport) -> bool:
 
 
 def has_unread(transport: asyncio.BaseTransport) -> bool:
-    """Whether the other end has sent something that this process has not read yet. Only Linux tells."""
+    """Whether the socket holds received data that this process has not read yet.
+
+    Always False except on Linux.
+    """
     connected = transport.get_extra_info("socket")
     if not IS_LINUX or connected is None or transport.is_closing():
         return False
@@ -71,11 +85,15 @@ async def dial(host: str, port: int) -> socket.socket:
     attempts = [partial(_connected, *each) for each in await _addresses(host, port)]
     if len(attempts) == 1:
         return await attempts[0]()
-    return (await first_to_succeed(attempts, (OSError,), _close))[1]
+    _, connected = await first_to_succeed(attempts, (OSError,), _close)
+    return connected
 
 
 async def bind(host: str, port: int) -> list[socket.socket]:
-    """Sockets for a host's addresses on this machine, on one port. 0.0.0.0 includes IPv6. Raises: OSError."""
+    """Binds a socket to each local address of a host, all on the same port. Raises: OSError.
+
+    The host 0.0.0.0 includes IPv6.
+    """
     if host in ("0.0.0.0", "::", "*") and socket.has_dualstack_ipv6():
         with contextlib.suppress(OSError):
             return [_bound(socket.AF_INET6, ("::", port), dualstack=True)]
@@ -85,17 +103,20 @@ async def bind(host: str, port: int) -> list[socket.socket]:
             sockets.append(_bound(family, (address[0], port, *address[2:])))
             port = sockets[0].getsockname()[1]
         except OSError as error:
-            if error.errno not in _NOT_HERE:
+            if error.errno not in _ADDRESS_UNAVAILABLE_ERRORS:
                 for each in sockets:
                     each.close()
                 raise
     if not sockets:
-        raise OSError(errno.EADDRNOTAVAIL, f"{host} is no address of this machine")
+        raise OSError(errno.EADDRNOTAVAIL, f"{host} is not an address of this machine")
     return sockets
 
 
 async def _addresses(host: str, port: int) -> list[tuple[int, Any]]:
-    """A host's socket addresses, each with its family. Only names need the resolver and its threads."""
+    """Returns a host's addresses as (family, socket address).
+
+    An IP address skips the resolver and its threads.
+    """
     for family in (socket.AF_INET, socket.AF_INET6):
         with contextlib.suppress(OSError):
             socket.inet_pton(family, host)
@@ -105,7 +126,7 @@ async def _addresses(host: str, port: int) -> list[tuple[int, Any]]:
 
 
 async def _connected(family: int, address: Any) -> socket.socket:
-    # asyncio turns Nagle's algorithm off only for sockets that name their protocol.
+    # asyncio turns off Nagle's algorithm only for sockets that were created with IPPROTO_TCP.
     dialled = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         dialled.setblocking(False)

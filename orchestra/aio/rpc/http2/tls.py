@@ -1,4 +1,9 @@
-"""TLS between a socket's transport and a protocol, by the standard library and in memory."""
+"""The TLS layer of Orchestra's own gRPC client and server, built on `ssl.MemoryBIO`.
+
+It is used instead of asyncio's TLS support. It lets a server start TLS after it has seen a connection's first
+bytes, keeps buffers small, and reports why a handshake has failed. In those messages "it" is the peer,
+because they are shown after the peer's address.
+"""
 
 import asyncio
 import ssl
@@ -7,28 +12,35 @@ from typing import Any, Final
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
-from orchestra.aio.rpc.http2.link import Refusal
+from orchestra.aio.rpc.http2.link import ExplainedConnectionError
 
-# The first byte of a TLS record. Source: RFC 8446 §5.1.
+# The content types that a TLS connection's first byte can have. Source: RFC 8446 §5.1.
 HANDSHAKE: Final = 0x16
 _ALERT: Final = 0x15
 _RECORD_BYTES_MAX: Final = 1 << 14
-# For each connection OpenSSL keeps buffers as large as the most that was ever in them.
-_PART_BYTES: Final = 1 << 16
-_THRIFTY_BYTES: Final = 1 << 12
-# A hello, or a chain of certificates, of which OpenSSL accepts 100 KiB.
+# Data passes through OpenSSL in chunks of this size, because each connection's buffers stay as large as the
+# most that they have ever held. The second size applies with `use_small_buffers`.
+_CHUNK_BYTES: Final = 1 << 16
+_SMALL_CHUNK_BYTES: Final = 1 << 12
+# The most that a peer may send during the handshake. OpenSSL accepts certificate chains of up to 100 KiB.
 _HANDSHAKE_BYTES_MAX: Final = 1 << 17
-# Answers to a peer that asks for new keys, in a connection's life. A key lasts for 2^24 records.
-_UNASKED_BYTES_MAX: Final = 1 << 16
+# The most output that TLS itself may produce after the handshake, which it does when the peer requests key
+# updates. An honest peer needs few of them, because a key lasts for 2^24 records.
+_CONTROL_OUTPUT_BYTES_MAX: Final = 1 << 16
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """The socket's protocol, and the transport of a protocol, which is connected after the handshake.
+    """Sits between a socket's transport, whose protocol it is, and `protocol`, whose transport it is.
 
-    server_name: the name or address that the server's certificate has to be for; None: this is the server.
-    settled: called once, when the handshake has ended: with "", or with why it has failed.
-    check: see Tls. http1: makes the protocol for a client that does not ask for HTTP/2.
-    is_thrifty: it works in small parts, which takes more time and leaves smaller buffers.
+    `protocol.connection_made` is called after a successful handshake.
+
+    server_name: on a client, the name or address that the server's certificate must be valid for. None on a
+    server.
+    on_handshake_done: called once, with "" on success, or with the reason why the handshake has failed.
+    check: receives the server's certificate and its CA certificate as DER, and returns a reason to reject it,
+    or "".
+    make_http1: creates the protocol object to use instead of `protocol` if ALPN has not selected HTTP/2.
+    use_small_buffers: processes data in small chunks, which takes more time but less memory.
     """
 
     def __init__(
@@ -37,37 +49,42 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         context: ssl.SSLContext,
         *,
         server_name: str | None = None,
-        settled: Callable[[str], None],
+        on_handshake_done: Callable[[str], None],
         check: Callable[[bytes, bytes], str] | None = None,
-        http1: Callable[[], asyncio.Protocol] | None = None,
-        is_thrifty: bool = False,
+        make_http1: Callable[[], asyncio.Protocol] | None = None,
+        use_small_buffers: bool = False,
     ) -> None:
         super().__init__()
         self._protocol = protocol
         self._check = check
-        self._http1 = http1
-        self._settled: Callable[[str], None] | None = settled
+        self._make_http1 = make_http1
+        # None once the handshake has ended.
+        self._on_handshake_done: Callable[[str], None] | None = on_handshake_done
         self._server_side = server_name is None
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, server_name)
+        # The socket's transport.
         self._raw: Any = None
-        self._handshake_bytes = self._unasked_bytes = 0
-        # The protocol is connected; it and the other end can send.
-        self._is_connected = self._is_open = False
+        self._handshake_bytes = self._control_output_bytes = 0
+        # Whether `protocol.connection_made` has been called.
+        self._is_connected = False
+        # Whether data can flow: the handshake has succeeded, and the connection has not been closed.
+        self._is_open = False
+        # The reason for closing, which `connection_lost` passes to the protocol.
         self._failure: Exception | None = None
-        self._record_bytes = _THRIFTY_BYTES if is_thrifty else _RECORD_BYTES_MAX
-        self._part_bytes = _THRIFTY_BYTES if is_thrifty else _PART_BYTES
+        self._record_bytes = _SMALL_CHUNK_BYTES if use_small_buffers else _RECORD_BYTES_MAX
+        self._chunk_bytes = _SMALL_CHUNK_BYTES if use_small_buffers else _CHUNK_BYTES
 
     # The socket's transport calls these.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._raw = transport
         if not self._server_side:
-            self._shake_hands()
+            self._continue_handshake()
 
     def data_received(self, data: bytes) -> None:
-        size = self._part_bytes
+        size = self._chunk_bytes
         if len(data) <= size:
             self._receive(data)
             return
@@ -80,11 +97,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if self._is_connected:
             self._protocol.connection_lost(self._failure or error)
         elif self._server_side:
-            self._settle("it has ended the TLS handshake: perhaps it does not trust this server")
+            self._finish_handshake("it has ended the TLS handshake: perhaps it does not trust this server")
         elif self._handshake_bytes:
-            self._settle("it has ended the TLS handshake")
+            self._finish_handshake("it has ended the TLS handshake")
         else:
-            self._settle(f"{causes.NO_TLS} (it has closed the connection)")
+            self._finish_handshake(f"{causes.NO_TLS} (it has closed the connection)")
 
     def pause_writing(self) -> None:
         if self._is_open:
@@ -96,21 +113,21 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _receive(self, data: bytes | memoryview) -> None:
         if not self._is_open:
-            if self._settled is None:
+            if self._on_handshake_done is None:
                 return
             if not self._handshake_bytes and data[0] not in (HANDSHAKE, _ALERT):
                 self._refuse(causes.NO_TLS)
                 return
             self._handshake_bytes += len(data)
             self._incoming.write(data)
-            self._shake_hands()
+            self._continue_handshake()
             if not self._is_open:
                 return
         else:
             self._incoming.write(data)
         self._decrypt()
 
-    def _shake_hands(self) -> None:
+    def _continue_handshake(self) -> None:
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -119,44 +136,45 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._refuse("its TLS handshake is too long")
             return
         except ssl.SSLError as error:
-            # The alert tells the other end why.
+            # Send the alert that tells the peer why.
             self._flush()
             self._refuse(cause_of(error, server_side=self._server_side))
             return
         # Source: RFC 9113 §3.2.
         if self._tls.selected_alpn_protocol() != ALPN:
-            if self._http1 is None:
+            if self._make_http1 is None:
                 self._end_tls()
                 self._refuse("it does not offer HTTP/2 (ALPN h2)")
                 return
-            self._protocol = self._http1()
+            self._protocol = self._make_http1()
         if self._check is not None:
             why = self._check(self.get_extra_info("peer_certificate"), self.get_extra_info("peer_authority"))
             if why:
                 self._refuse(f"{causes.UNTRUSTED} ({why})")
                 return
         self._is_connected = self._is_open = True
-        self._settle("")
-        # What it sends leaves with the end of the handshake.
+        self._finish_handshake("")
+        # The protocol's first write also flushes the last bytes of the handshake, which saves a system call.
         self._protocol.connection_made(self)
 
     def _refuse(self, why: str) -> None:
         self._raw.close()
-        self._settle(why)
+        self._finish_handshake(why)
 
-    def _settle(self, why: str) -> None:
-        settled, self._settled = self._settled, None
-        if settled is not None:
-            settled(why)
+    def _finish_handshake(self, why: str) -> None:
+        on_handshake_done, self._on_handshake_done = self._on_handshake_done, None
+        if on_handshake_done is not None:
+            on_handshake_done(why)
 
     def _decrypt(self) -> None:
-        """Passes on what has arrived."""
+        """Decrypts the received records, and passes the plain text to the protocol."""
         incoming = self._incoming
         tls = self._tls
         parts: list[bytes] = []
         ended = False
         try:
-            # Asks first whether there is more: an exception takes longer than a small record.
+            # Check for more data first, because raising SSLWantReadError takes longer than decrypting a small
+            # record.
             while incoming.pending or tls.pending():
                 part = tls.read(_RECORD_BYTES_MAX)
                 if not part:
@@ -167,18 +185,18 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             # The rest of a record is still to come.
             pass
         except ssl.SSLError as error:
-            self._failure = Refusal(cause_of(error, server_side=self._server_side))
+            self._failure = ExplainedConnectionError(cause_of(error, server_side=self._server_side))
             ended = True
         if parts:
             self._protocol.data_received(parts[0] if len(parts) == 1 else b"".join(parts))
         if ended:
             self.close()
         elif self._outgoing.pending:
-            # Nobody but TLS itself has something to say: it confirms new keys, or refuses another handshake.
-            self._unasked_bytes += self._outgoing.pending
+            # TLS itself has produced output: it confirms a key update, or refuses a renegotiation.
+            self._control_output_bytes += self._outgoing.pending
             self._flush()
-            if self._unasked_bytes > _UNASKED_BYTES_MAX:
-                self._failure = Refusal("it renews its TLS keys without end")
+            if self._control_output_bytes > _CONTROL_OUTPUT_BYTES_MAX:
+                self._failure = ExplainedConnectionError("it requests too many TLS key updates")
                 self.abort()
 
     def _flush(self) -> None:
@@ -199,16 +217,16 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             return
         view = memoryview(data)
         records = []
-        # Each record leaves OpenSSL's buffer at once, which so stays small.
+        # Each record is taken out of OpenSSL's buffer at once, so that the buffer stays small.
         for at in range(0, len(data), size):
             write(view[at : at + size])
             records.append(self._outgoing.read())
-            if len(records) * size >= _PART_BYTES or at + size >= len(data):
+            if len(records) * size >= _CHUNK_BYTES or at + size >= len(data):
                 self._raw.write(b"".join(records))
                 records.clear()
 
     def close(self) -> None:
-        """Disconnects once everything is sent. It does not wait for the other end's close_notify."""
+        """Closes the connection once everything is sent. It does not wait for the peer's close_notify."""
         if self._is_open:
             self._is_open = False
             self._end_tls()
@@ -219,7 +237,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         try:
             self._tls.unwrap()
         except ssl.SSLError:
-            # The other end's own has not arrived, and need not.
+            # The peer's close_notify has not arrived, and is not needed.
             pass
         self._flush()
 
@@ -241,7 +259,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """What the socket knows, "has_tls", and as DER "peer_certificate" and "peer_authority"."""
+        """Adds the keys "has_tls", "peer_certificate" and "peer_authority" (its CA), the last two as DER."""
         if name == "has_tls":
             return True
         if name == "peer_authority":

@@ -1,86 +1,123 @@
-"""The server's end of an HTTP/2 request that is no gRPC call."""
+"""A plain HTTP/2 request, such as one for Kubernetes' REST API, on the port of Orchestra's own gRPC server.
+
+`ServerConnection` creates an `Http2Request` for each stream that is not a gRPC call, and passes it the
+stream's events. It implements `rpc.web.HttpRequest`, and runs the server's HTTP handler in a task.
+"""
 
 import asyncio
 from functools import lru_cache
 from typing import Final
 
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc.heads import RequestHead
+from orchestra.aio.http2.grpc.heads import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.stream import Stream
-from orchestra.aio.rpc.http2.link import WRITE_BYTES, Link, peer_of
+from orchestra.aio.http2.stream import Http2Stream
+from orchestra.aio.rpc.http2.link import LARGE_WRITE_BYTES, BaseConnection, peer_of
 from orchestra.aio.rpc.http2.plain import UnreadBody
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.web import CLOSE, Headers, Reply, Request, Web
+from orchestra.aio.rpc.web import CLOSE, Headers, HttpHandler, HttpRequest, HttpResponse
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
 
-# Source: RFC 9113 §8.2.2.
-_OF_ONE_CONNECTION: Final = ("connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade")
-_NO_LINE_ENDS: Final = dict.fromkeys(map(ord, "\0\r\n"), " ")
+# HTTP/2 forbids these headers. Source: RFC 9113 §8.2.2.
+_CONNECTION_SPECIFIC_HEADERS: Final = (
+    "connection",
+    "keep-alive",
+    "proxy-connection",
+    "transfer-encoding",
+    "upgrade",
+)
+_FORBIDDEN_CHARACTERS_TO_SPACES: Final = dict.fromkeys(map(ord, "\0\r\n"), " ")
 _WITHOUT_BODY: Final = (204, 304)
+# A response's header block is cached if it has a single header, whose value is at most this long.
 _CACHED_CHARS_MAX: Final = 256
 
 
-class WebCall(Request):
-    """A request on a stream. Bound: the stream's window of unread body, and one piece of the response."""
+class Http2Request(HttpRequest):
+    """One request. It buffers at most one flow-control window of its body, and one chunk of the response."""
 
-    __slots__ = ("_closed", "_ended", "_link", "_parts", "_room", "_server", "_stream", "_waiter", "task")
+    __slots__ = (
+        "_closed",
+        "_connection",
+        "_has_request_ended",
+        "_server",
+        "_stream",
+        "_unread_body",
+        "_waiter",
+        "_writable",
+        "task",
+    )
 
-    def __init__(self, server: ServerState, link: Link, stream: Stream, head: RequestHead) -> None:
-        super().__init__(head.method, head.path, head.headers, link.origin)
+    def __init__(
+        self,
+        server: ServerState,
+        connection: BaseConnection,
+        stream: Http2Stream,
+        request_headers: RequestHeaders,
+    ) -> None:
+        super().__init__(
+            request_headers.method, request_headers.path, request_headers.headers, connection.origin
+        )
         self._server = server
-        self._link = link
+        self._connection = connection
         self._stream = stream
-        self._parts = bytearray()
-        self._ended = self._closed = False
+        # The part of the request body that the handler has not read yet.
+        self._unread_body = bytearray()
+        # Whether the client has finished sending.
+        self._has_request_ended = False
+        # Whether the response is complete or aborted, or the client has gone.
+        self._closed = False
+        # The futures on which `read` waits for data, and on which `write` waits for flow control.
         self._waiter: asyncio.Future[None] | None = None
-        self._room: asyncio.Future[None] | None = None
+        self._writable: asyncio.Future[None] | None = None
         self.task: asyncio.Task[None] | None = None
 
     # The connection calls these.
 
-    def start(self, web: Web, ended: bool) -> None:
-        """Runs the handler, or refuses the request if the server has too many."""
-        self._ended = ended
+    def start(self, web: HttpHandler, ended: bool) -> None:
+        """Starts the handler, or refuses the request if the server has too many.
+
+        `ended` means it has no body.
+        """
+        self._has_request_ended = ended
         self._server.calls.add(self)
-        if self._server.has_room(self._link.http2):
-            self.task = asyncio.Task(self._run(web), loop=self._link.loop)
+        if self._server.can_accept_call(self._connection.http2):
+            self.task = asyncio.Task(self._run(web), loop=self._connection.loop)
         else:
-            self._finish(Reply(429, (("retry-after", "1"),), b"the server has too many requests\n"))
+            self._finish(HttpResponse(429, (("retry-after", "1"),), b"the server has too many requests\n"))
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """The client has sent data, or its end."""
-        self._parts += data
-        self._ended = ended
-        if not self._link.sender.keep(self._stream, len(self._parts)):
-            self._link.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
-            self.dropped()
+        """Handles a DATA frame of the request."""
+        self._unread_body += data
+        self._has_request_ended = ended
+        if not self._connection.sender.set_reader_bytes(self._stream, len(self._unread_body)):
+            self._connection.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
+            self.on_cancelled()
         _wake(self._waiter)
 
-    def give_up(self) -> None:
-        """Does nothing to a request that has lasted long: its handler has the deadlines."""
+    def expire_if_incomplete(self) -> None:
+        """Does nothing, because the handler enforces its own deadlines on slow requests."""
 
-    def dropped(self) -> None:
-        """The client has cancelled the request or disconnected."""
+    def on_cancelled(self) -> None:
+        """Cancels the handler, because the client has cancelled the request or disconnected."""
         if not self._closed:
             self._close()
             if self.task is not None:
                 self.task.cancel()
 
-    def has_room(self) -> None:
-        """What `write` waits for has been sent."""
-        _wake(self._room)
+    def on_writable(self) -> None:
+        """Wakes `write`, whose queued data has been sent."""
+        _wake(self._writable)
 
     def fail(self, code: Code, details: str) -> None:
-        """Ends the request because the server stops."""
+        """Aborts the request because the server stops. The arguments matter only for gRPC calls."""
         self.abort()
         if self.task is not None:
             self.task.cancel()
 
-    async def _run(self, web: Web) -> None:
+    async def _run(self, web: HttpHandler) -> None:
         try:
             reply = await web(self)
             if not self._closed:
@@ -92,8 +129,9 @@ class WebCall(Request):
             # The task's context holds this request, which would make a cycle.
             self.task = None
 
-    def _finish(self, reply: Reply | None) -> None:
-        sender = self._link.sender
+    def _finish(self, reply: HttpResponse | None) -> None:
+        """Sends the handler's response, or ends a streamed response if the handler has returned None."""
+        sender = self._connection.sender
         stream = self._stream
         if reply is None:
             sender.send_data(stream, b"", end=True)
@@ -101,87 +139,90 @@ class WebCall(Request):
             status, headers, body = reply
             block = self._block(status, headers)
             if status not in _WITHOUT_BODY and (body or self.method != "HEAD"):
-                # The name `content-length` is entry 28 of the static table. Source: RFC 7541 §6.2.2.
+                # Append `content-length` by hand, so that the block before it can be cached. The bytes 0f 0d
+                # encode a literal whose name is entry 28 of HPACK's static table. Source: RFC 7541 §6.2.2.
                 length = b"%d" % len(body)
                 block += b"\x0f\x0d%c%b" % (len(length), length)
             has_body = bool(body) and self.method != "HEAD"
             sender.send_headers(stream, block, end=not has_body)
             if has_body:
                 sender.send_data(stream, body, end=True)
-        unread = len(self._parts)
+        unread = len(self._unread_body)
         self._close()
         if not stream.remote_ended:
-            sender.keep(stream, 0)
+            # The client is still sending a body that the handler has not read.
+            sender.set_reader_bytes(stream, 0)
             stream.owner = rest = UnreadBody(sender, stream)
             rest.drop(unread)
 
     def _block(self, status: int, headers: Headers) -> bytes:
         if CLOSE in headers:
-            self._link.http2.control.drain()
+            self._connection.http2.control.drain()
         if len(headers) == 1 and len(headers[0][1]) <= _CACHED_CHARS_MAX:
-            return _usual_block(status, headers[0])
+            return _cached_block(status, headers[0])
         return _block(status, *headers)
 
     def _close(self) -> None:
         self._closed = True
-        # Without this cycle, the request's memory is freed at once.
+        # Break the reference cycle, so that the request's memory is freed at once.
         self._stream.owner = None
         _wake(self._waiter)
-        _wake(self._room)
-        self._link.flush_soon()
+        _wake(self._writable)
+        self._connection.flush_soon()
         self._server.ended(self)
 
     # The handler calls these.
 
     def peer(self) -> str:
-        return peer_of(self._link.transport)
+        return peer_of(self._connection.transport)
 
     def peer_certificate(self) -> bytes | None:
-        return self._link.peer_certificate
+        return self._connection.peer_certificate
 
     async def read(self) -> bytes:
-        while not self._parts:
-            if self._ended:
+        while not self._unread_body:
+            if self._has_request_ended:
                 return b""
             self._check_open()
-            self._waiter = self._link.loop.create_future()
+            self._waiter = self._connection.loop.create_future()
             await self._waiter
-        data = bytes(self._parts)
-        self._parts.clear()
-        self._link.sender.keep(self._stream, 0)
-        if not self._ended:
-            self._link.sender.consumed(self._stream, len(data))
-            self._link.flush_soon()
+        data = bytes(self._unread_body)
+        self._unread_body.clear()
+        self._connection.sender.set_reader_bytes(self._stream, 0)
+        if not self._has_request_ended:
+            self._connection.sender.consumed(self._stream, len(data))
+            self._connection.flush_soon()
         return data
 
     async def begin(self, status: int, headers: Headers) -> None:
         self._check_open()
         self.has_begun = True
-        self._link.sender.send_headers(self._stream, self._block(status, headers))
-        self._link.flush_soon()
+        self._connection.sender.send_headers(self._stream, self._block(status, headers))
+        self._connection.flush_soon()
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
         self._check_open()
         if not data or self.method == "HEAD":
             return
-        link = self._link
-        is_sent = link.sender.send_data(self._stream, data)
-        link.flush_soon()
+        connection = self._connection
+        is_sent = connection.sender.send_data(self._stream, data)
+        connection.flush_soon()
         if is_sent:
-            if len(data) >= WRITE_BYTES:
+            # Yield after a large chunk, so that it is flushed before the handler produces more.
+            if len(data) >= LARGE_WRITE_BYTES:
                 await asyncio.sleep(0)
             return
-        self._room = link.loop.create_future()
+        self._writable = connection.loop.create_future()
         try:
             async with asyncio.timeout(seconds):
-                await self._room
+                await self._writable
         except TimeoutError:
             self.abort()
         self._check_open()
 
     def abort(self) -> None:
         if not self._closed:
-            self._link.sender.reset(self._stream, ErrorCode.INTERNAL_ERROR)
+            self._connection.sender.reset(self._stream, ErrorCode.INTERNAL_ERROR)
             self._close()
 
     def _check_open(self) -> None:
@@ -196,11 +237,11 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
 
 def _block(status: int, *headers: tuple[str, str]) -> bytes:
     fields = (
-        (name.encode(), value.translate(_NO_LINE_ENDS).strip().encode(errors="replace"))
+        (name.encode(), value.translate(_FORBIDDEN_CHARACTERS_TO_SPACES).strip().encode(errors="replace"))
         for name, value in headers
-        if name not in _OF_ONE_CONNECTION
+        if name not in _CONNECTION_SPECIFIC_HEADERS
     )
     return encode(((b":status", b"%d" % status), *fields))
 
 
-_usual_block = lru_cache(256)(_block)
+_cached_block = lru_cache(256)(_block)

@@ -5,7 +5,7 @@ from urllib.parse import quote, unquote
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
-from orchestra.aio.rpc.web import Headers, Request
+from orchestra.aio.rpc.web import Headers, HttpRequest
 from orchestra.api.requests.outbound.http_connection import Link, Sending
 from orchestra.api.requests.outbound.pools import BROKEN, Pools
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
@@ -87,7 +87,7 @@ async def _sending(call: Call) -> Sending:
     )
 
 
-async def _answer(request: Request, link: Link) -> None:
+async def _answer(request: HttpRequest, link: Link) -> None:
     if (
         300 <= link.status < 400
         and link.status != 304

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.rights import selected_name
 from orchestra.api.rest.aggregation.documents import Documents
@@ -74,7 +74,7 @@ class Aggregator:
         target = call.target
         own_route = getattr(call, "route", None)
 
-        async def answer(call: Call) -> Reply | None:
+        async def answer(call: Call) -> HttpResponse | None:
             if own_route is not None:
                 call.route = own_route
             return await self.pass_on(call, service, own, is_stream=is_stream)
@@ -87,7 +87,7 @@ class Aggregator:
 
     async def pass_on(
         self, call: Call, service: UntypedObject, own: Handler, *, is_stream: bool = False
-    ) -> Reply | None:
+    ) -> HttpResponse | None:
         """Lets the server of an APIService answer a request that has passed the gate. Raises: ApiError.
 
         `own` answers in the place of a metrics server that cannot be reached.

@@ -8,7 +8,7 @@ import asyncio
 import gzip
 from typing import Final
 
-from orchestra.aio.rpc.web import Reply, Request, Web, json_reply
+from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse, json_reply
 from orchestra.api.rest.dashboard.files import file_named, names
 from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
@@ -27,17 +27,17 @@ _SESSION_SECONDS: Final = 5.0
 class Dashboard:
     """`api` answers the requests of the REST API."""
 
-    def __init__(self, api: Web, gate: Gate) -> None:
+    def __init__(self, api: HttpHandler, gate: Gate) -> None:
         self._api = api
         self._gate = gate
 
-    async def answer(self, request: Request) -> Reply | None:
+    async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request whose path begins with PREFIX."""
         below = request.target.removeprefix(PREFIX)
         path = below.partition("?")[0]
         if not path:
             # It is relative, because a proxy may serve the page below a path of its own.
-            return Reply(308, (("location", f"{PREFIX[1:]}/"),))
+            return HttpResponse(308, (("location", f"{PREFIX[1:]}/"),))
         if path.startswith("/") and path.split("/")[1] in _OF_THE_API:
             request.target = below
             return await self._api(request)
@@ -48,7 +48,7 @@ class Dashboard:
                 self._gate.refused(f"{request.method} {PREFIX}/session", request.peer(), error)
             return error_reply(request, error)
 
-    async def _session(self, request: Request) -> Reply:
+    async def _session(self, request: HttpRequest) -> HttpResponse:
         """A POST trades the code in its Authorization header for a token, and a DELETE ends that one."""
         if request.method not in ("POST", "DELETE"):
             raise NotSupported("a session is begun with POST and ended with DELETE")
@@ -63,13 +63,13 @@ class Dashboard:
             async with asyncio.timeout(_SESSION_SECONDS):
                 if request.method == "DELETE":
                     await sessions.end_own(shown)
-                    return Reply(204)
+                    return HttpResponse(204)
                 return json_reply({"token": await sessions.begin(shown)}, ("cache-control", "no-store"))
         except (StoreUnavailable, TimeoutError):
             raise Unavailable("no majority of masters answers: try again", retry_after_ms=1000) from None
 
 
-async def _file(request: Request, path: str) -> Reply:
+async def _file(request: HttpRequest, path: str) -> HttpResponse:
     name = path.removeprefix("/") or "index.html"
     if not path.startswith("/") or name not in names():
         raise no_such_path()
@@ -77,7 +77,7 @@ async def _file(request: Request, path: str) -> Reply:
         raise NotSupported("the files of the dashboard can only be read")
     file = await asyncio.to_thread(file_named, name)
     if any(each.removeprefix("W/") == file.tag for each in request.values("if-none-match")):
-        return Reply(304, file.headers)
+        return HttpResponse(304, file.headers)
     if any(each.partition(";")[0] == "gzip" for each in request.values("accept-encoding")):
-        return Reply(200, (*file.headers, ("content-encoding", "gzip")), file.compressed)
-    return Reply(200, file.headers, gzip.decompress(file.compressed))
+        return HttpResponse(200, (*file.headers, ("content-encoding", "gzip")), file.compressed)
+    return HttpResponse(200, file.headers, gzip.decompress(file.compressed))

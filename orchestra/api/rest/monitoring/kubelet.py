@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, cast
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.objects import selectors
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
@@ -42,7 +42,7 @@ class Kubelet:
         self._pod_streams = pod_streams
         self._proxy = Proxy(objects, pod_streams)
 
-    async def answer(self, call: Call) -> Reply | None:
+    async def answer(self, call: Call) -> HttpResponse | None:
         """Answers with a page, or passes the request on if it names another port than the kubelet's."""
         target = parse_target(call.target.name)
         page = call.target.rest.strip("/")
@@ -60,12 +60,12 @@ class Kubelet:
             raise NotSupported("the pages of a node can only be read")
         if is_log:
             node_logs = await import_in_thread("orchestra.api.rest.monitoring.node_logs")
-            return cast(Reply | None, await node_logs.answer(call, self._pod_streams))
+            return cast(HttpResponse | None, await node_logs.answer(call, self._pod_streams))
         stats = await self._usage.Stats(metrics.StatsRequest(name=call.target.name, detail=_DETAILS[page]))
         if page == "healthz":
-            return Reply(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
+            return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
         if stats.exposition:
-            return Reply(200, _EXPOSITION, stats.exposition.encode())
+            return HttpResponse(200, _EXPOSITION, stats.exposition.encode())
         _, fields = selectors(POD, "", f"spec.nodeName={target.name}")
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
@@ -79,10 +79,10 @@ class Kubelet:
         if page == "stats/summary":
             return call.document(shown.summary(), formats.Format())
         text = shown.cadvisor() if page == "metrics/cadvisor" else shown.resource()
-        return Reply(200, _EXPOSITION, text.encode())
+        return HttpResponse(200, _EXPOSITION, text.encode())
 
 
-async def _send_pods(call: Call, encoded: Sequence[bytes]) -> Reply | None:
+async def _send_pods(call: Call, encoded: Sequence[bytes]) -> HttpResponse | None:
     form = call.format()
     type_ = formats.Type("v1", "Pod", core.Pod)
     return await call.send(form.media, formats.many(form, type_, meta.ListMeta(), lambda: encoded))

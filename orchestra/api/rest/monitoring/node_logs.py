@@ -10,7 +10,7 @@ from contextlib import aclosing
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.reverse_proxy import escaped
@@ -22,7 +22,7 @@ _PATH_BYTES_MAX: Final = 4096
 _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 
-async def answer(call: Call, pod_streams: PodStreams) -> Reply | None:
+async def answer(call: Call, pod_streams: PodStreams) -> HttpResponse | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError."""
     request = call.request
     rest = call.target.rest
@@ -38,7 +38,7 @@ async def answer(call: Call, pod_streams: PodStreams) -> Reply | None:
             raise NotFound("the node's log folder has no such file")
         if entry == streams.DIRECTORY and not rest.endswith("/"):
             # The links in a listing are relative.
-            return Reply(301, (("location", f"{escaped(call.target.path)}/"),))
+            return HttpResponse(301, (("location", f"{escaped(call.target.path)}/"),))
         first = streams.StreamOutput.FromString(await anext(messages, b"")).data
         await request.begin(200, (("content-type", _media_type(entry, first)), _NO_SNIFFING))
         await request.write(first)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.usage import Usage
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
@@ -31,7 +31,7 @@ class UsageApi:
         self._usage = usage
         self._clock = clock
 
-    async def nodes(self, call: Call) -> Reply | None:
+    async def nodes(self, call: Call) -> HttpResponse | None:
         """Answers with NodeMetrics."""
         fields = parse_field_selector(call.query.text("fieldSelector"), NodeMetrics)
         asked = metrics.NodesRequest(name=call.target.name, label_selector=call.query.text("labelSelector"))
@@ -42,7 +42,7 @@ class UsageApi:
         ]
         return await _show(call, [row for row in rows if fields.matches(row[0])])
 
-    async def pods(self, call: Call) -> Reply | None:
+    async def pods(self, call: Call) -> HttpResponse | None:
         """Answers with PodMetrics."""
         asked = metrics.PodsRequest(
             namespace=call.target.namespace,
@@ -81,7 +81,7 @@ def _amounts(usage: metrics.Usage) -> dict[str, meta.Quantity]:
     }
 
 
-async def _show(call: Call, rows: Sequence[Row]) -> Reply | None:
+async def _show(call: Call, rows: Sequence[Row]) -> HttpResponse | None:
     form = call.format(formats.TABLE)
     target = call.target
     if target.name and not rows:

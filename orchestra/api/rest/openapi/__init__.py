@@ -7,7 +7,7 @@ of custom kinds. `documents` and `gnostic` encode them, and `serving` keeps and 
 from functools import cache
 from typing import TYPE_CHECKING
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.routes import Routes
 
@@ -24,7 +24,7 @@ def add_openapi(routes: Routes) -> None:
 
         return OpenApi(routes)
 
-    async def answer(call: Call) -> Reply | None:
+    async def answer(call: Call) -> HttpResponse | None:
         return await documents().answer(call)
 
     for path in ("/openapi/v2", "/openapi/v3", "/openapi/v3/*"):

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from orchestra import __version__
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.memory import release_memory_soon
-from orchestra.aio.rpc.web import Reply, json_reply
+from orchestra.aio.rpc.web import HttpResponse, json_reply
 from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.api.rest import formats
 from orchestra.api.rest.aggregation.documents import Documents, first_fetch
@@ -80,7 +80,7 @@ class OpenApi:
     def _forget(self, kind: Kind) -> None:
         self._sections.pop(kind, None)
 
-    async def answer(self, call: Call) -> Reply | None:
+    async def answer(self, call: Call) -> HttpResponse | None:
         """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists."""
         path = call.target.path.rstrip("/")
         media = _media(call, (V2_PROTOBUF, _V2_PROTOBUF_ASKED) if path == V2 else ())
@@ -109,7 +109,7 @@ class OpenApi:
         await first_fetch(fetched, of_openapi=True)
         return fetched
 
-    async def _own_v3(self, root: str, call: Call) -> Reply | None:
+    async def _own_v3(self, root: str, call: Call) -> HttpResponse | None:
         routes = (await self._roots(root.rpartition("/")[0].partition("/")[2])).get(root)
         if routes is None:
             raise no_such_path()
@@ -117,7 +117,7 @@ class OpenApi:
         asked = call.query.text("hash")
         if asked and asked != digest:
             # The new address has no hash: in an upgrade, two masters would send a client back and forth.
-            return Reply(307, (("location", f"{V3}/{root}"),))
+            return HttpResponse(307, (("location", f"{V3}/{root}"),))
         document = (await self._v3(root, routes))._replace(digest=digest)
         return await _send(call, document, formats.JSON, is_immutable=bool(asked))
 
@@ -267,14 +267,16 @@ def _media(call: Call, protobuf: tuple[str, ...]) -> str:
     )
 
 
-async def _send(call: Call, document: _Packed, media: str, *, is_immutable: bool = False) -> Reply | None:
+async def _send(
+    call: Call, document: _Packed, media: str, *, is_immutable: bool = False
+) -> HttpResponse | None:
     tag = f'"{document.digest}"'
     caching = "private, max-age=31536000, immutable" if is_immutable else "no-cache, private"
     headers = [("etag", tag), ("cache-control", caching), ("vary", "Accept, Accept-Encoding")]
     if call.has_tag(tag):
-        return Reply(304, headers)
+        return HttpResponse(304, headers)
     if "gzip" in call.request.values("accept-encoding"):
-        return Reply(
+        return HttpResponse(
             200, (("content-type", media), ("content-encoding", "gzip"), *headers), document.compressed
         )
     return await call.send(media, _inflated(document), headers)

@@ -3,7 +3,7 @@
 from typing import Any, Final
 from urllib.parse import unquote
 
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.connect_admission import review_connect
 from orchestra.api.rest.calls import Call, Handler
 from orchestra.store.objects import ObjectStore
@@ -14,7 +14,7 @@ _FLAGS: Final = ("stdin", "stdout", "stderr", "tty")
 def reviewed(objects: ObjectStore, handler: Handler) -> Handler:
     """Returns a handler that runs `handler` for a CONNECT that is admitted."""
 
-    async def connect(call: Call) -> Reply | None:
+    async def connect(call: Call) -> HttpResponse | None:
         target = call.target
         await review_connect(
             objects, target.plural, target.subresource, target.namespace, target.name, _options(call)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final
 
 from orchestra.aio.pipes import Pipe
-from orchestra.aio.rpc.web import Request
+from orchestra.aio.rpc.web import HttpRequest
 from orchestra.api.requests.pod_streams import PodStreams, complete, find_pod
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.channels import Channel, serve
@@ -165,7 +165,7 @@ class _Session:
         return code if asked.HasField("exec") else 0
 
 
-async def _over_websocket(request: Request, session: _Session) -> None:
+async def _over_websocket(request: HttpRequest, session: _Session) -> None:
     socket = await request.websocket(session.protocol, is_bulk=True)
     read = [_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in session.wanted]
     link = WebSocketLink(socket, session.protocol, len(_TYPES), read)
@@ -177,7 +177,7 @@ async def _over_websocket(request: Request, session: _Session) -> None:
     await serve(link, session.run(), session.grace_seconds)
 
 
-async def _over_spdy(request: Request, session: _Session) -> None:
+async def _over_spdy(request: HttpRequest, session: _Session) -> None:
     has_all = asyncio.Event()
 
     def accept(channel: Channel, headers: Mapping[str, str]) -> bool:

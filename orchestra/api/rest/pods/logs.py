@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Final
 
-from orchestra.aio.rpc.web import Reply, Request
+from orchestra.aio.rpc.web import HttpRequest, HttpResponse
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PodStreams, choose_container, find_pod
 from orchestra.api.rest.calls import Call
@@ -28,7 +28,7 @@ class Logs:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def read(self, call: Call) -> Reply | None:
+    async def read(self, call: Call) -> HttpResponse | None:
         """Answers with a log. A pod that is on no node yet has an empty one."""
         request = call.request
         namespace = call.target.namespace
@@ -38,7 +38,7 @@ class Logs:
         pod = await find_pod(self._objects, namespace, name)
         options.container = choose_container(pod, options.container)
         if not pod.spec.nodeName:
-            return Reply(204)
+            return HttpResponse(204)
         asked = api.LogRequest(namespace=namespace, pod=name, options=options)
         async with aclosing(self._pod_streams.log(asked)) as chunks:
             # The agent's first chunk comes at once, so that its refusal can still be the response.
@@ -93,7 +93,7 @@ async def _texts(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[by
         chunk = await anext(chunks, None)
 
 
-async def _over_websocket(request: Request, protocol: str, pieces: AsyncIterator[bytes]) -> None:
+async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIterator[bytes]) -> None:
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:

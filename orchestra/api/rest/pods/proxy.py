@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
-from orchestra.aio.rpc.web import Reply
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_wakeup import in_use
 from orchestra.api.rest.calls import Call
@@ -55,7 +55,7 @@ class Proxy:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def to_pod(self, call: Call) -> Reply | None:
+    async def to_pod(self, call: Call) -> HttpResponse | None:
         """Passes a request on to a pod."""
         target = parse_target(call.target.name)
         pod = cast(core.Pod, await self._objects.get(POD, call.target.namespace, target.name))
@@ -63,7 +63,7 @@ class Proxy:
             raise BadRequest(f"address not allowed: pod {target.name} has none yet")
         return await self._to(call, target, pod, port_of_pod(pod, target))
 
-    async def to_service(self, call: Call) -> Reply | None:
+    async def to_service(self, call: Call) -> HttpResponse | None:
         """Passes a request on to one of a Service's ready pods, and wakes them if they sleep."""
         target = parse_target(call.target.name)
         namespace = call.target.namespace
@@ -93,7 +93,7 @@ class Proxy:
 
     async def _to_endpoint(
         self, call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
-    ) -> Reply | None:
+    ) -> HttpResponse | None:
         places = _places(call, target, service, slices)
         random.shuffle(places)
         for name, number in places:
@@ -104,7 +104,7 @@ class Proxy:
             return await self._to(call, target, pod, declared_port(pod, number))
         raise Unavailable(_none(call))
 
-    async def _to(self, call: Call, target: Target, pod: core.Pod, port: int) -> Reply | None:
+    async def _to(self, call: Call, target: Target, pod: core.Pod, port: int) -> HttpResponse | None:
         asked = streams.StreamRequest(
             namespace=pod.metadata.namespace, pod=pod.metadata.name, port=streams.PortRequest(port=port)
         )
@@ -112,7 +112,7 @@ class Proxy:
 
     async def pass_on(
         self, call: Call, scheme: str, asked: streams.StreamRequest, address: str
-    ) -> Reply | None:
+    ) -> HttpResponse | None:
         """Passes a request on to the port of `asked`, which knows itself by `address`."""
         target = call.target
         request = call.request
@@ -120,7 +120,7 @@ class Proxy:
         if not target.rest and target.verb == "get" and not request.header("upgrade"):
             # The relative links of the page that follows need the slash.
             query = f"?{target.query.raw}" if target.query.raw else ""
-            return Reply(301, (("location", f"{prefix}/{query}"),))
+            return HttpResponse(301, (("location", f"{prefix}/{query}"),))
         asked.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import h11
 
 from orchestra.aio.pipes import Pipe
-from orchestra.aio.rpc.web import Headers, Request
+from orchestra.aio.rpc.web import Headers, HttpRequest
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.http_responses import PACKED, headers_of, next_event
 from orchestra.api.requests.pod_streams import PodStreams
@@ -81,7 +81,7 @@ def escaped(target: str) -> str:
     return quote(target, _IN_URLS, "latin-1")
 
 
-def passed_headers(request: Request, uri: str) -> list[tuple[str, str]]:
+def passed_headers(request: HttpRequest, uri: str) -> list[tuple[str, str]]:
     """Returns the headers that a proxy passes on. `uri` is the path that the client has asked for."""
     headers = [
         (name, value)
@@ -132,7 +132,7 @@ def end_to_end(headers: Headers) -> list[tuple[str, str]]:
     return [(name, value) for name, value in headers if name not in dropped]
 
 
-async def _send_body(request: Request, data: bytes, http: h11.Connection, port: Connection) -> None:
+async def _send_body(request: HttpRequest, data: bytes, http: h11.Connection, port: Connection) -> None:
     """Never returns, because the response decides when the exchange ends."""
     while data:
         await port.write(http.send(h11.Data(data)))
@@ -142,7 +142,7 @@ async def _send_body(request: Request, data: bytes, http: h11.Connection, port: 
     await asyncio.Event().wait()
 
 
-async def _answer(request: Request, http: h11.Connection, port: Connection, links: Links) -> None:
+async def _answer(request: HttpRequest, http: h11.Connection, port: Connection, links: Links) -> None:
     while not isinstance(head := await next_event(http, port), h11.Response):
         if isinstance(head, h11.InformationalResponse) and head.status_code == 101:
             await splice(request, headers_of(head), http.trailing_data[0], port)
@@ -187,7 +187,7 @@ async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) ->
     yield page.feed(b"")
 
 
-async def splice(request: Request, headers: Headers, early: bytes, port: Connection) -> None:
+async def splice(request: HttpRequest, headers: Headers, early: bytes, port: Connection) -> None:
     """Switches protocols as the port has, and carries bytes both ways. `early` has come with its headers."""
     await request.switch(headers)
     await request.write(early)

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from orchestra.aio.rpc.web import LINGER_SECONDS, Request, WebSocket
+from orchestra.aio.rpc.web import LINGER_SECONDS, HttpRequest, WebSocket
 from orchestra.api.rest.pods import spdy
 from orchestra.api.rest.pods.channels import Channel, deliver
 from orchestra.base.errors import BadRequest, Forbidden
@@ -30,7 +30,7 @@ class Wire(NamedTuple):
     close: Callable[[], Awaitable[None]]
 
 
-def choose_version(request: Request, known: Sequence[str]) -> str:
+def choose_version(request: HttpRequest, known: Sequence[str]) -> str:
     """Returns the first known protocol that a request for SPDY offers. Raises: BadRequest, Forbidden."""
     if "spdy/3.1" not in request.header("upgrade").lower():
         raise BadRequest("Upgrade request required")
@@ -46,7 +46,7 @@ def choose_version(request: Request, known: Sequence[str]) -> str:
     )
 
 
-async def switched(request: Request, version: str) -> Wire:
+async def switched(request: HttpRequest, version: str) -> Wire:
     """Switches the request's connection to SPDY."""
     await request.switch((("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), (_VERSION, version)))
 

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from functools import partial
 from typing import Final
 
-from orchestra.aio.rpc.web import Request, WebSocket
+from orchestra.aio.rpc.web import HttpRequest, WebSocket
 from orchestra.api.rest.pods.channels import Channel, deliver
 from orchestra.base.errors import BadRequest
 from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
@@ -19,12 +19,12 @@ _CLOSE: Final = 255
 _MESSAGES_PER_TURN: Final = 128
 
 
-def is_websocket(request: Request) -> bool:
+def is_websocket(request: HttpRequest) -> bool:
     """Whether a request asks for a WebSocket."""
     return "websocket" in request.header("upgrade").lower()
 
 
-def choose_protocol(request: Request, known: Collection[str]) -> str:
+def choose_protocol(request: HttpRequest, known: Collection[str]) -> str:
     """Returns the first known protocol that the client offers, or "" without offers. Raises: BadRequest."""
     offered = request.values("sec-websocket-protocol")
     offered = [each for each in offered if not each.startswith(TOKEN_PROTOCOL)]

@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.base.system.local_sockets import other_end
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
@@ -31,12 +31,12 @@ class LocalCallers:
 
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
-        self._found: WeakKeyDictionary[Origin, User | None] = WeakKeyDictionary()
+        self._found: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
         # Processes that have connected before are looked at first. The first caller is often the process
         # that has started this master, such as `orchestra up`.
         self._recent: deque[int] = deque([os.getppid()], maxlen=8)
 
-    async def user_of(self, origin: Origin) -> User | None:
+    async def user_of(self, origin: RequestOrigin) -> User | None:
         """None for a caller that needs credentials. Raises: OSError."""
         if origin not in self._found:
             async with self._searching:

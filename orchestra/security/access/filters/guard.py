@@ -14,10 +14,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NoReturn, cast
 
-from orchestra.aio.rpc.contract import Aborted, Context, Metadata, Method, Origin, Tls
+from orchestra.aio.rpc.contract import Aborted, Context, Metadata, Method, RequestOrigin, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION, WARNING
 from orchestra.aio.rpc.status import abort, code_of
-from orchestra.aio.rpc.web import Reply, Request
+from orchestra.aio.rpc.web import HttpRequest, HttpResponse
 from orchestra.base.errors import ApiError, TooManyRequests, Unauthorized, UsageError
 from orchestra.base.log import get_logger
 from orchestra.pb import trust_v1_pb2 as pb
@@ -106,17 +106,17 @@ class PortGuard:
         """Wraps a method so that its calls pass the Gate first. Raises: KeyError if it has no rule."""
         gate = self._gate
         path = method.path
-        inner = method.behave
+        inner = method.handler
         describe = (
             next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
             or self._rules[path]
         )
         if describe is no_credentials:
-            return replace(method, behave=partial(_unchecked, method))
+            return replace(method, handler=partial(_unchecked, method))
         is_stream = method.streams_requests or method.streams_responses
         classify = gate.flows.classify
         behave = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
-        return replace(method, behave=behave)
+        return replace(method, handler=behave)
 
 
 async def guarded(
@@ -130,7 +130,7 @@ async def guarded(
     request: Any,
     context: Context,
 ) -> Any:
-    """Runs `behave` for a call that passes the Gate, and `refuse` for one that does not.
+    """Runs `handler` for a call that passes the Gate, and `refuse` for one that does not.
 
     `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
     Flow control leaves out a call without `classify`, and every stream but a watch.
@@ -169,7 +169,7 @@ async def guarded(
 
 async def _unchecked(method: Method, request: Any, context: Context) -> Any:
     SOURCE.set(context.peer())
-    return await method.behave(request, context)
+    return await method.handler(request, context)
 
 
 class _Visit(Caller):
@@ -362,7 +362,7 @@ class WebContext:
 
     __slots__ = ("_metadata", "_request", "_trailing")
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self._trailing: Metadata = ()
         metadata = []
@@ -398,18 +398,18 @@ class WebContext:
         self,
         gate: Gate,
         describe: Describe,
-        behave: Callable[[Any, Context], Awaitable[Reply | None]],
+        behave: Callable[[Any, Context], Awaitable[HttpResponse | None]],
         argument: Any,
         *,
         is_stream: bool = False,
         classify: Classify | None = None,
-    ) -> Reply | None:
-        """Runs `behave` on `argument` if the caller has the rights that `describe` finds in it."""
+    ) -> HttpResponse | None:
+        """Runs `handler` on `argument` if the caller has the rights that `describe` finds in it."""
         path = f"{self._request.method} {self._request.target[:_TARGET_CHARS_MAX]}"
         reply = await guarded(
             gate, _raise, path, describe, classify, behave, is_stream, argument, cast("Context", self)
         )
-        return cast("Reply | None", reply)
+        return cast("HttpResponse | None", reply)
 
     async def public_user(self, gate: Gate) -> User:
         """Returns who asks for a public page, for its class alone. Wrong credentials count as none."""
@@ -435,7 +435,7 @@ class WebContext:
         """Returns the client's certificate."""
         return self._request.peer_certificate()
 
-    def origin(self) -> Origin:
+    def origin(self) -> RequestOrigin:
         """Returns the request's connection."""
         return self._request.origin
 
@@ -451,7 +451,7 @@ class WebContext:
         self._trailing = metadata
 
 
-def is_from_browser(request: Request) -> bool:
+def is_from_browser(request: HttpRequest) -> bool:
     """Whether a web browser sent a request. Any page can make one do so, from inside its user's network."""
     return bool(
         request.header("origin")

@@ -52,8 +52,8 @@ _ADVICE: Mapping[str, str] = {
     causes.UNTRUSTED: ": name its authority with --etcd-cafile",
     causes.NO_CERTIFICATE: ": see --etcd-certfile",
     causes.NO_TLS: ": leave out https:// and the certificates",
-    causes.HUNG_UP: ": if it speaks TLS, use https:// and --etcd-cafile",
-    causes.ANOTHER_ADDRESS: "",
+    causes.CLOSED_IMMEDIATELY: ": if it speaks TLS, use https:// and --etcd-cafile",
+    causes.WRONG_HOSTNAME: "",
 }
 # Authentication and authorization errors.
 _ACCESS_REFUSED: Mapping[str, str] = {

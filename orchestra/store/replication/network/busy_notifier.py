@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
+from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.contract import Tls
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
@@ -71,7 +71,7 @@ class StandIn:
             self._channel = self._channel or BlockingChannel(*way, (STAND_IN_SECONDS, STAND_IN_SECONDS))
             self._channel.unary(BUSY, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
             self._used_at = time.monotonic()
-        except (Unanswered, OSError) as error:
+        except (BlockingCallError, OSError) as error:
             # The peer is busy itself, gone, or of a version without this call. Raft's timeouts decide then.
             log.debug("could not tell a peer that this master is busy", address=way[0], why=error)
             self._disconnect()

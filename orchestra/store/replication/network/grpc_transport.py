@@ -8,7 +8,7 @@ import secrets
 from collections.abc import Callable, Mapping, Sequence
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
-from orchestra.aio.rpc.contract import Guard
+from orchestra.aio.rpc.contract import AccessGuard
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.messages import PeerMessage
@@ -38,7 +38,7 @@ class PeerLinks:
         hello: Callable[[], pb.HelloResponse] = _empty_hello,
         *,
         rng: random.Random | None = None,
-        guard: Guard | None = None,
+        guard: AccessGuard | None = None,
         tls: TlsFor = no_tls,
     ) -> None:
         """Creates the transport.

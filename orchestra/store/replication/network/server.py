@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any, cast
 
-from orchestra.aio.rpc.contract import Context, Guard
+from orchestra.aio.rpc.contract import AccessGuard, Context
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.base.errors import BadRequest, PreconditionFailed, Unavailable
@@ -47,7 +47,7 @@ class PeersServer:
     hello: answers Hello requests.
     """
 
-    def __init__(self, hello: Callable[[], pb.HelloResponse], guard: Guard | None = None) -> None:
+    def __init__(self, hello: Callable[[], pb.HelloResponse], guard: AccessGuard | None = None) -> None:
         self._hello = hello
         self._identity: Identity | None = None
         self._listener: Listener | None = None

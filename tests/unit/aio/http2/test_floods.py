@@ -11,10 +11,10 @@ from itertools import count, repeat
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Connection
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.limits import Limits, Memory
+from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from tests.unit.aio.http2.wire import (
     ACK,
     END,
@@ -41,7 +41,7 @@ from tests.unit.aio.http2.wire import (
 CALM = ErrorCode.ENHANCE_YOUR_CALM
 MB = 1 << 20
 # The rules of the defaults with less work for the tests.
-LIMITS = Limits(idle_work_max=20_000, answers_bytes_max=1 << 18, streams_max=400)
+LIMITS = Http2Limits(overhead_burst=20_000, paused_output_bytes_max=1 << 18, streams_max=400)
 WHOLE = END | END_HEADERS
 PRIORITY = frame(frames.PRIORITY, 0, 1, bytes(3) + b"\x05\x10")
 NO_REQUEST = encode(POST[:1])
@@ -109,7 +109,7 @@ def test_a_flood_ends(flood: Iterator[bytes], work: int) -> None:
     with measured() as memory_used:
         while connection.failure is None:
             taken += 1
-            assert taken <= LIMITS.idle_work_max // work
+            assert taken <= LIMITS.overhead_burst // work
             connection.receive(next(flood), NOW)
             connection.sender.take_output()
     assert connection.failure.code is CALM
@@ -119,7 +119,7 @@ def test_a_flood_ends(flood: Iterator[bytes], work: int) -> None:
 @pytest.mark.parametrize("flood", [repeat(ping()), (headers(id, NO_REQUEST) for id in odd())])
 def test_answers_that_nobody_reads_end_the_connection(flood: Iterator[bytes]) -> None:
     """CVE-2019-9512, CVE-2019-9514: a socket that is not read makes the server queue its answers."""
-    connection = server(**LIMITS._replace(answers_bytes_max=10_000)._asdict())
+    connection = server(**LIMITS._replace(paused_output_bytes_max=10_000)._asdict())
     connection.sender.pause()
     answered = 0
     while connection.failure is None:
@@ -132,7 +132,7 @@ def test_answers_that_nobody_reads_end_the_connection(flood: Iterator[bytes]) ->
 def test_time_forgives() -> None:
     """The limit is one of frames a second, not one for the life of a connection."""
     connection = server(**LIMITS._asdict())
-    pings = ping() * (LIMITS.idle_work_max // 2)
+    pings = ping() * (LIMITS.overhead_burst // 2)
     assert [ending(connection, pings, NOW + second) for second in range(9)] == [None] * 9
 
 
@@ -167,8 +167,8 @@ def test_a_byte_that_stands_for_a_field_cannot_repeat_without_end() -> None:
 @pytest.mark.parametrize("size", [1000, pytest.param(0, marks=pytest.mark.exhaustive)])
 def test_header_fields_that_a_shut_window_keeps_count_as_memory(size: int) -> None:
     """CVE-2026-49975, HTTP/2 bomb: as many fields as are allowed, in thousands of calls that cannot end."""
-    memory = Memory(4 * MB)
-    connection = Connection(client=False, memory=memory)
+    memory = MemoryBudget(4 * MB)
+    connection = Http2Connection(client=False, memory=memory)
     connection.receive(frames.PREFACE + settings((frames.INITIAL_WINDOW_SIZE, 0)), NOW)
     connection.receive(headers(1, REQUEST + indexed(b"x" * size)), NOW)
     repeated = b"\xbe" * min(LIMITS.header_fields_max - 10, LIMITS.header_list_bytes_max // (size + 100))
@@ -194,7 +194,7 @@ def test_blocks_that_differ_are_not_all_remembered() -> None:
 # Peers that read slowly.
 
 
-def answer(connection: Connection, id: int, size: int) -> None:
+def answer(connection: Http2Connection, id: int, size: int) -> None:
     stream = connection.streams.get(id)
     if stream is not None:
         connection.sender.send_headers(stream, RESPONSE)
@@ -214,14 +214,14 @@ def test_windows_that_open_by_a_byte_end_the_connection() -> None:
         connection.receive(b"".join(window(id, 1) for id in ids), NOW)
         connection.sender.take_output()
         taken += 100
-        assert taken <= LIMITS.idle_work_max
+        assert taken <= LIMITS.overhead_burst
     assert connection.failure.code is CALM
 
 
 def test_responses_that_nobody_takes_are_given_up() -> None:
     """CVE-2019-9517: wide HTTP/2 windows, and a socket that is not read."""
-    memory = Memory(10 * MB)
-    connection = Connection(client=False, memory=memory)
+    memory = MemoryBudget(10 * MB)
+    connection = Http2Connection(client=False, memory=memory)
     open_window = settings((frames.INITIAL_WINDOW_SIZE, (1 << 31) - 1)) + window(0, (1 << 31) - 65_536)
     connection.receive(frames.PREFACE + open_window, NOW)
     connection.sender.pause()
@@ -230,7 +230,7 @@ def test_responses_that_nobody_takes_are_given_up() -> None:
         connection.receive(headers(id, flags=WHOLE), NOW)
         answer(connection, id, MB)
         refused += len(sent(connection, frames.RST_STREAM))
-    assert memory.held < 12 * MB
+    assert memory.held_bytes < 12 * MB
     assert refused > 180
 
 
@@ -250,15 +250,15 @@ def test_one_turn_hands_the_socket_little() -> None:
 
 def test_who_holds_much_is_not_noticed_by_who_holds_little() -> None:
     """Slow uploads of one caller fill the memory that all share."""
-    memory = Memory(10 * MB)
-    greedy, modest = (Connection(client=False, memory=memory) for _ in range(2))
+    memory = MemoryBudget(10 * MB)
+    greedy, modest = (Http2Connection(client=False, memory=memory) for _ in range(2))
     for connection in (greedy, modest):
         connection.receive(frames.PREFACE + settings(), NOW)
-    allowed = [greedy.sender.keep(begun(greedy, id), MB) for id in range(1, 40, 2)]
+    allowed = [greedy.sender.set_reader_bytes(begun(greedy, id), MB) for id in range(1, 40, 2)]
     assert allowed == [True] * 10 + [False] * 10
-    assert [modest.sender.keep(begun(modest, id), MB) for id in (1, 3)] == [True, True]
+    assert [modest.sender.set_reader_bytes(begun(modest, id), MB) for id in (1, 3)] == [True, True]
     greedy.sender.discard()
-    assert memory.held == 2 * MB
+    assert memory.held_bytes == 2 * MB
 
 
 def test_streams_that_no_request_finishes_have_a_number() -> None:
@@ -281,7 +281,7 @@ BEGINNINGS = {
 
 @pytest.mark.parametrize("beginning", BEGINNINGS.values(), ids=BEGINNINGS.keys())
 def test_what_does_not_go_on_ends_the_connection(beginning: bytes) -> None:
-    connection = Connection(client=False)
+    connection = Http2Connection(client=False)
     connection.tick(NOW)
     if beginning:
         connection.receive(beginning, NOW)
@@ -312,7 +312,7 @@ def test_a_quiet_connection_lives() -> None:
 def test_thousands_of_watches_are_cancelled_at_once() -> None:
     """And are opened again at once, three times: grpc-go does so when a context ends."""
     connection = server()
-    streams = Limits().streams_max
+    streams = Http2Limits().streams_max
     for first in range(1, 8 * streams, 2 * streams):
         ids = range(first, first + 2 * streams, 2)
         assert ending(connection, b"".join(headers(id) + data(id, b"watch") for id in ids)) is None
@@ -343,11 +343,11 @@ def test_tens_of_thousands_of_calls_a_second_pass() -> None:
             answer(connection, id, 10)
         assert len(sent(connection, frames.HEADERS)) == 200
     assert connection.failure is None
-    assert connection._work.level < 500
+    assert connection._overhead.level < 500
 
 
 def test_calls_that_are_cancelled_after_their_answer_pass() -> None:
-    connection = server(idle_work_max=1000)
+    connection = server(overhead_burst=1000)
     for number in range(2000):
         # 20,000 a second.
         id, now = 2 * number + 1, NOW + number / 20_000

@@ -11,29 +11,29 @@ from orchestra.aio.http2.grpc import heads
 from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
 from orchestra.aio.http2.grpc.status import Code, decode_message, encode_message
 from orchestra.aio.http2.grpc.timeouts import decode_timeout, encode_timeout
-from orchestra.aio.http2.hpack import Decoder, Fields
+from orchestra.aio.http2.hpack import HeaderBlock, HpackDecoder
 from tests.unit.aio.http2.wire import POST
 
 GRPC = (b"content-type", b"application/grpc")
 
 
-def block(*encoded: bytes) -> Fields:
-    return Decoder(1 << 20, 1 << 10).decode(b"".join(encoded))
+def block(*encoded: bytes) -> HeaderBlock:
+    return HpackDecoder(1 << 20, 1 << 10).decode(b"".join(encoded))
 
 
-def request(*fields: tuple[bytes, bytes], method: bytes = b"POST") -> heads.RequestHead:
-    return heads.request_head(Fields(((b":method", method), *POST[1:], *fields), 0, False))
+def request(*fields: tuple[bytes, bytes], method: bytes = b"POST") -> heads.RequestHeaders:
+    return heads.parse_request_headers(HeaderBlock(((b":method", method), *POST[1:], *fields), 0, False))
 
 
 def test_a_request_says_what_its_caller_has_set() -> None:
     metadata = (("a", "text"), ("b-bin", b"\0\xff"), ("a", "again"))
-    head = heads.request_head(
+    head = heads.parse_request_headers(
         block(
-            heads.request_block("/a.B/C", "h:1", b"http", "me"),
-            heads.request_block_rest(2.5, metadata),
+            heads.fixed_request_block("/a.B/C", "h:1", b"http", "me"),
+            heads.per_call_request_block(2.5, metadata),
         )
     )
-    assert (head.path, head.timeout_seconds, head.refusal, head.accepts_gzip) == ("/a.B/C", 2.5, None, True)
+    assert (head.path, head.timeout_seconds, head.rejection, head.accepts_gzip) == ("/a.B/C", 2.5, None, True)
     assert head.metadata == (("user-agent", "me"), *metadata)
 
 
@@ -49,7 +49,7 @@ def test_a_request_says_what_its_caller_has_set() -> None:
     ],
 )
 def test_only_grpc_calls_are_taken(method: bytes, content: bytes, status: bytes | None) -> None:
-    refusal = request((b"content-type", content), method=method).refusal
+    refusal = request((b"content-type", content), method=method).rejection
     assert (refusal and block(refusal.block).fields[0][1]) == status
 
 
@@ -106,7 +106,7 @@ def test_metadata_arrives(metadata: Any) -> None:
 def test_metadata_that_http_cannot_carry_is_refused(pair: tuple[str, str]) -> None:
     with pytest.raises(ValueError):
         to_fields((pair,))
-    ended = heads.trailers(block(heads.trailers_block(Code.OK, "", (pair,))))
+    ended = heads.parse_trailers(block(heads.trailers_block(Code.OK, "", (pair,))))
     assert ended.code is Code.INTERNAL
 
 
@@ -122,7 +122,7 @@ def test_binary_metadata_with_padding_in_several_values() -> None:
 
 @pytest.mark.parametrize("code", Code)
 def test_every_status_arrives(code: Code) -> None:
-    ended = heads.trailers(block(heads.trailers_block(code, "why: 5 %", (("k", "v"),))))
+    ended = heads.parse_trailers(block(heads.trailers_block(code, "why: 5 %", (("k", "v"),))))
     assert (ended.code, ended.details, ended.metadata, ended.has_status) == (
         code,
         "why: 5 %",
@@ -152,9 +152,9 @@ def test_an_unknown_status_is_unknown(number: bytes) -> None:
     ],
 )
 def test_an_http_status_stands_for_one_of_grpc(status: bytes, code: Code) -> None:
-    assert heads.ResponseHead(((b":status", status),)).code is code
+    assert heads.ResponseHeaders(((b":status", status),)).code is code
 
 
 def test_a_response_of_another_type_is_no_grpc() -> None:
-    assert heads.ResponseHead(((b":status", b"200"), GRPC)).code is None
-    assert heads.ResponseHead(((b":status", b"200"), (b"content-type", b"text/html"))).code is Code.UNKNOWN
+    assert heads.ResponseHeaders(((b":status", b"200"), GRPC)).code is None
+    assert heads.ResponseHeaders(((b":status", b"200"), (b"content-type", b"text/html"))).code is Code.UNKNOWN

@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.aio.http2.hpack import Decoder, HpackError, TooManyFields, encode
-from orchestra.aio.http2.hpack.decoder import KEPT_BLOCKS_MAX
+from orchestra.aio.http2.hpack import HpackDecoder, HpackError, TooManyFields, encode
+from orchestra.aio.http2.hpack.decoder import CACHED_BLOCKS_MAX
 from orchestra.aio.http2.hpack.static_table import STATIC_TABLE
 
 Fields = tuple[tuple[bytes, bytes], ...]
@@ -21,8 +21,8 @@ CUSTOM = (
 )
 
 
-def decoder() -> Decoder:
-    return Decoder(1 << 20, 1 << 10)
+def decoder() -> HpackDecoder:
+    return HpackDecoder(1 << 20, 1 << 10)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_errors(block: str) -> None:
 
 def test_too_many_fields_are_an_error_and_too_large_ones_are_said() -> None:
     """The table still changes for the latter."""
-    reader = Decoder(100, 3)
+    reader = HpackDecoder(100, 3)
     with pytest.raises(TooManyFields):
         reader.decode(b"\x82" * 4)
     assert reader.decode(b"\x40\x01a\x32" + b"x" * 50 + b"\x82").is_too_large
@@ -113,9 +113,9 @@ def test_a_block_that_repeats_is_decoded_once_until_the_table_changes() -> None:
     reader.decode(b"\x40\x01a\x01b")
     found = reader.decode(b"\xbe")
     assert found.fields == ((b"a", b"b"),)
-    assert reader.kept[b"\xbe"] is found
+    assert reader.cache[b"\xbe"] is found
     reader.decode(b"\x40\x01c\x01d")
     assert reader.decode(b"\xbe").fields == ((b"c", b"d"),)
     for number in range(1000):
         reader.decode(encode(((b"n", b"%d" % number),)))
-    assert len(reader.kept) <= KEPT_BLOCKS_MAX
+    assert len(reader.cache) <= CACHED_BLOCKS_MAX

@@ -5,12 +5,12 @@ import zlib
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Connection, Stream
+from orchestra.aio.http2.connection import Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc.inbox import UNREAD_BYTES_MAX, Inbox, only_message
+from orchestra.aio.http2.grpc.inbox import UNREAD_BYTES_MAX, MessageBuffer, single_small_message
 from orchestra.aio.http2.grpc.messages import BadMessage, framed
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.http2.limits import Memory
+from orchestra.aio.http2.limits import MemoryBudget
 from tests.unit.aio.http2.wire import NOW, begun, data, settings
 
 KB = 1 << 10
@@ -21,12 +21,14 @@ class Call:
     """A server's stream whose client sends, and its inbox."""
 
     def __init__(
-        self, *, single: bool = False, memory: Memory | None = None, bytes_max: int = 4 * MB
+        self, *, single: bool = False, memory: MemoryBudget | None = None, bytes_max: int = 4 * MB
     ) -> None:
-        self.connection = Connection(client=False, memory=memory)
+        self.connection = Http2Connection(client=False, memory=memory)
         self.connection.receive(frames.PREFACE + settings() + frames.frame(frames.SETTINGS, 1, 0), NOW)
-        self.stream: Stream = begun(self.connection)
-        self.inbox = Inbox(self.connection.sender, self.stream, bytes_max, single=single, compressible=True)
+        self.stream: Http2Stream = begun(self.connection)
+        self.inbox = MessageBuffer(
+            self.connection.sender, self.stream, bytes_max, single=single, compressible=True
+        )
 
     def send(self, payload: bytes) -> None:
         for at in range(0, len(payload), 16_384):
@@ -37,15 +39,15 @@ class Call:
 def test_a_window_stays_shut_while_nobody_reads() -> None:
     call = Call()
     message = framed(bytes(64 * KB), False)
-    before = call.stream.receive_left
+    before = call.stream.receive_window
     for _ in range(12):
         call.send(message)
-    held = before - call.stream.receive_left - call.stream.taken
+    held = before - call.stream.receive_window - call.stream.consumed_bytes
     assert held >= 12 * 64 * KB - UNREAD_BYTES_MAX - 64 * KB
     while call.inbox:
         assert call.inbox.take() == bytes(64 * KB)
-    assert call.stream.receive_left + call.stream.taken == before
-    assert not call.connection.sender._held
+    assert call.stream.receive_window + call.stream.consumed_bytes == before
+    assert not call.connection.sender._held_bytes
 
 
 def test_a_single_message_is_larger_than_the_window() -> None:
@@ -57,13 +59,13 @@ def test_a_single_message_is_larger_than_the_window() -> None:
 
 def test_a_single_message_counts_until_its_call_ends() -> None:
     """Its handler works with it."""
-    memory = Memory()
+    memory = MemoryBudget()
     call = Call(single=True, memory=memory)
     call.send(framed(bytes(MB), False))
     call.inbox.take()
-    assert memory.held > MB
+    assert memory.held_bytes > MB
     call.connection.sender.reset(call.stream, ErrorCode.CANCEL)
-    assert memory.held == 0
+    assert memory.held_bytes == 0
 
 
 @pytest.mark.parametrize(
@@ -111,45 +113,45 @@ def test_bad_messages(payload: bytes, single: bool, code: Code) -> None:
 
 def test_compressed_messages_stay_small_until_they_are_read() -> None:
     """A thousand of them fit into the window, and would be a thousand times as large."""
-    memory = Memory()
+    memory = MemoryBudget()
     call = Call(memory=memory)
     for _ in range(100):
         call.send(framed(bytes(MB), True))
-    assert memory.held < MB
+    assert memory.held_bytes < MB
     for _ in range(100):
         assert len(call.inbox.take()) == MB
-        assert memory.held < MB
+        assert memory.held_bytes < MB
 
 
 @pytest.mark.parametrize("size", [0, 1])
 def test_tiny_messages_that_nobody_reads_shut_the_window(size: int) -> None:
     call = Call()
-    before = call.stream.receive_left
+    before = call.stream.receive_window
     call.send(framed(bytes(size), False) * 50_000)
-    assert call.stream.receive_left + call.stream.taken < before - 200_000
+    assert call.stream.receive_window + call.stream.consumed_bytes < before - 200_000
 
 
 def test_a_caller_that_keeps_too_much_is_refused_more() -> None:
     """Parts of messages that do not end, in many calls."""
-    memory = Memory(10 * MB)
-    connection = Connection(client=False, memory=memory)
+    memory = MemoryBudget(10 * MB)
+    connection = Http2Connection(client=False, memory=memory)
     connection.receive(frames.PREFACE + settings(), NOW)
     part = framed(bytes(4 * MB), False)[: 3 * MB]
     for id in range(1, 40, 2):
         stream = begun(connection, id)
-        inbox = Inbox(connection.sender, stream, 4 * MB, single=True, compressible=False)
+        inbox = MessageBuffer(connection.sender, stream, 4 * MB, single=True, compressible=False)
         if id <= 5:
             inbox.receive(part)
             continue
         with pytest.raises(BadMessage, match="too much unread data"):
             inbox.receive(part)
         connection.sender.reset(stream, ErrorCode.CANCEL)
-    assert memory.held < 10 * MB
+    assert memory.held_bytes < 10 * MB
 
 
 def test_a_small_message_in_one_piece_needs_no_inbox() -> None:
-    assert only_message(framed(b"abc", False), 3) == b"abc"
-    assert only_message(framed(b"", False), 3) == b""
+    assert single_small_message(framed(b"abc", False), 3) == b"abc"
+    assert single_small_message(framed(b"", False), 3) == b""
     for other in (
         b"",
         framed(b"abcd", False),
@@ -157,4 +159,4 @@ def test_a_small_message_in_one_piece_needs_no_inbox() -> None:
         framed(b"a", False) * 2,
         b"\x01\0\0\0\0",
     ):
-        assert only_message(other, 3) is None
+        assert single_small_message(other, 3) is None

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import DATA, GOING_AWAY, HEADERS, RESET, Connection
+from orchestra.aio.http2.connection import DATA, GOING_AWAY, HEADERS, RESET, Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 from tests.unit.aio.http2.wire import (
     ACK,
     END,
@@ -201,7 +201,7 @@ def test_what_is_allowed_ends_nothing(allowed: bytes) -> None:
     "begins", [b"GET / HTTP/1.1\r\n", b"PRI * HTTP/2.0\r\n\r\nXX", frames.PREFACE + ping()]
 )
 def test_who_does_not_speak_http2_is_disconnected_at_the_first_wrong_byte(begins: bytes) -> None:
-    connection = Connection(client=False)
+    connection = Http2Connection(client=False)
     assert ending(connection, begins) == ("connection", PROTOCOL)
 
 
@@ -267,7 +267,7 @@ def test_a_long_header_block_is_sent_in_frames_of_the_peers_size() -> None:
 
 def split(output: bytes) -> list[Any]:
     connection = client()
-    connection.sender.out.append(output)
+    connection.sender.output.append(output)
     return written(connection)
 
 
@@ -301,7 +301,7 @@ def test_a_client_hears_which_streams_its_server_has_not_seen() -> None:
 def test_a_client_takes_a_new_connection_when_stream_numbers_run_out() -> None:
     """§5.1.1."""
     connection = client()
-    connection.sender.own_last = frames.STREAM_ID_MAX - 4
+    connection.sender.last_local_stream_id = frames.STREAM_ID_MAX - 4
     connection.sender.open()
     assert not connection.sender.going_away
     connection.sender.open()
@@ -316,7 +316,7 @@ def test_an_unknown_code_means_an_internal_error() -> None:
 
 
 def test_pings_that_follow_closely_are_answered_at_a_pace() -> None:
-    connection = server(ping_pace_seconds=0.1)
+    connection = server(ping_delay_seconds=0.1)
 
     def answers(payload: bytes, after: float) -> list[bytes]:
         connection.receive(ping(payload * 8), NOW + after)
@@ -334,7 +334,7 @@ def test_pings_that_follow_closely_are_answered_at_a_pace() -> None:
 )
 def test_only_an_empty_frame_passes_a_negative_window(last: bytes, expected: object) -> None:
     """Source: RFC 9113 §6.9.1, §6.9.3."""
-    connection = Connection(client=False, limits=Limits(stream_window_bytes=64))
+    connection = Http2Connection(client=False, limits=Http2Limits(stream_window_bytes=64))
     connection.receive(frames.PREFACE + settings() + headers(1) + data(1, bytes(1000)), NOW)
     connection.receive(frame(frames.SETTINGS, frames.ACK, 0), NOW)
     assert ending(connection, data(1, last, frames.END_STREAM)) == expected

@@ -6,10 +6,10 @@ import pytest
 
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Connection, Stream
+from orchestra.aio.http2.connection import Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 
 REQUEST = encode(((b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a")))
 HEAD = encode(((b":status", b"200"),))
@@ -27,13 +27,13 @@ class Answering:
     """A server's end with open streams, whose caller has set the window of each."""
 
     def __init__(self, streams: int, stream_window: int) -> None:
-        self.end = Connection(client=False)
+        self.end = Http2Connection(client=False)
         requests = [
             frames.frame(frames.HEADERS, frames.END_HEADERS, 2 * number + 1, REQUEST)
             for number in range(streams)
         ]
         self.end.receive(frames.PREFACE + window(stream_window) + b"".join(requests), 0.0)
-        self.streams: list[Stream] = list(self.end.streams.values())
+        self.streams: list[Http2Stream] = list(self.end.streams.values())
         self.end.sender.take_output()
 
     def data(self) -> list[tuple[int, bytes, bool]]:
@@ -61,7 +61,7 @@ def test_streams_take_turns() -> None:
         (3, 16_384, False),
         (3, 3616, True),
     ]
-    assert [event[:2] for event in events] == [(http2.ROOM, first), (http2.ROOM, second)]
+    assert [event[:2] for event in events] == [(http2.WRITABLE, first), (http2.WRITABLE, second)]
 
 
 def test_trailers_and_the_end_follow_the_data_that_waits() -> None:
@@ -83,7 +83,7 @@ def test_an_end_needs_no_window() -> None:
     (stream,) = server.streams
     assert server.end.sender.send_data(stream, b"0123456789")
     server.end.receive(window(5), 0.0)
-    assert stream.send_left == -5
+    assert stream.send_window == -5
     assert server.end.sender.send_data(stream, b"", end=True)
     assert server.data() == [(1, b"0123456789", False), (1, b"", True)]
 
@@ -98,7 +98,7 @@ def test_nothing_is_kept_of_a_reset_stream(by_peer: bool) -> None:
         server.end.receive(frames.frame(frames.RST_STREAM, 0, 3, bytes(4)), 0.0)
     else:
         server.end.sender.reset(second, ErrorCode.CANCEL)
-    assert not server.end.sender.turns
+    assert not server.end.sender.ready_streams
     server.data()
     server.end.receive(more(0, 1000), 0.0)
     assert server.data() == []
@@ -106,7 +106,7 @@ def test_nothing_is_kept_of_a_reset_stream(by_peer: bool) -> None:
 
 def test_a_wider_window_brings_output_at_once_after_an_output_of_the_largest_size() -> None:
     """A link writes only when there is output, so the rest of a large message would wait for the next ping."""
-    size = Limits().flush_bytes
+    size = Http2Limits().flush_bytes
     server = Answering(1, 0)
     sender = server.end.sender
     server.end.receive(more(0, 4 * size), 0.0)
@@ -114,6 +114,6 @@ def test_a_wider_window_brings_output_at_once_after_an_output_of_the_largest_siz
     server.end.receive(more(1, 2 * size), 0.0)
     # The second output fills the stream's window exactly, so a link asks for no third.
     assert min(len(sender.take_output()), len(sender.take_output())) > size
-    assert not sender.turns
+    assert not sender.ready_streams
     server.end.receive(more(1, size), 0.0)
     assert sender.has_output

@@ -4,10 +4,10 @@ import struct
 from typing import Any
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import CLOSED, Connection, Event, Stream
+from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 
 NOW = 1000.0
 ACK = END = 0x1
@@ -51,23 +51,23 @@ def goaway(last: int, code: int = 0) -> bytes:
     return frame(frames.GOAWAY, 0, 0, last.to_bytes(4, "big") + code.to_bytes(4, "big"))
 
 
-def server(*first: tuple[int, int], **limits: Any) -> Connection:
+def server(*first: tuple[int, int], **limits: Any) -> Http2Connection:
     """A server whose client has sent its preface and these settings. Its own output was read."""
-    connection = Connection(client=False, limits=Limits(**limits))
+    connection = Http2Connection(client=False, limits=Http2Limits(**limits))
     connection.receive(frames.PREFACE + settings(*first) + frame(frames.SETTINGS, ACK, 0), NOW)
     written(connection)
     return connection
 
 
-def client(*first: tuple[int, int], **limits: Any) -> Connection:
+def client(*first: tuple[int, int], **limits: Any) -> Http2Connection:
     """A client whose server has sent these settings. Its own output was read."""
-    connection = Connection(client=True, limits=Limits(**limits))
+    connection = Http2Connection(client=True, limits=Http2Limits(**limits))
     connection.receive(settings(*first) + frame(frames.SETTINGS, ACK, 0), NOW)
     written(connection)
     return connection
 
 
-def written(connection: Connection) -> list[tuple[int, int, int, bytes]]:
+def written(connection: Http2Connection) -> list[tuple[int, int, int, bytes]]:
     """What the connection sends, as (kind, flags, stream, payload)."""
     output = b"".join(iter(connection.sender.take_output, b""))
     if output.startswith(frames.PREFACE):
@@ -82,7 +82,7 @@ def written(connection: Connection) -> list[tuple[int, int, int, bytes]]:
     return found
 
 
-def sent(connection: Connection, kind: int) -> list[tuple[int, bytes]]:
+def sent(connection: Http2Connection, kind: int) -> list[tuple[int, bytes]]:
     """The streams and payloads of the frames of a kind that the connection sends."""
     return [(id, payload) for found, _, id, payload in written(connection) if found == kind]
 
@@ -91,13 +91,15 @@ def kinds(events: list[Event]) -> list[int]:
     return [event[0] for event in events]
 
 
-def begun(connection: Connection, id: int = 1, more: bytes = b"") -> Stream:
+def begun(connection: Http2Connection, id: int = 1, more: bytes = b"") -> Http2Stream:
     """The stream of a request that a server gets."""
     connection.receive(headers(id) + more, NOW)
     return connection.streams[id]
 
 
-def ending(connection: Connection, sent_by_peer: bytes, now: float = NOW) -> tuple[str, ErrorCode] | None:
+def ending(
+    connection: Http2Connection, sent_by_peer: bytes, now: float = NOW
+) -> tuple[str, ErrorCode] | None:
     """How the connection or a stream ends because of these bytes: ("connection" or "stream", its code)."""
     events = connection.receive(sent_by_peer, now)
     frames_written = written(connection)

@@ -5,20 +5,23 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from orchestra.aio.rpc.contract import Origin
-from orchestra.aio.rpc.web import Request
+from orchestra.aio.rpc.contract import RequestOrigin
+from orchestra.aio.rpc.web import HttpRequest
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.assembly import rest_api
 from orchestra.store.objects import ObjectStore
 
 
-class Exchange(Request):
+class Exchange(HttpRequest):
     """A request and its response, in memory. It is a third transport, beside HTTP/1.1 and HTTP/2."""
 
     def __init__(self, method: str, target: str, body: object, headers: dict[str, str]) -> None:
         super().__init__(
-            method, target, [(name.replace("_", "-"), value) for name, value in headers.items()], Origin()
+            method,
+            target,
+            [(name.replace("_", "-"), value) for name, value in headers.items()],
+            RequestOrigin(),
         )
         self._body = body if isinstance(body, bytes) else json.dumps(body).encode()
         self.status, self.response_headers = 0, []

@@ -33,7 +33,9 @@ def test_the_pace_follows_the_size(nodes: int, is_large: bool, heartbeat_ms: int
     keepalive = keepalive_of(pace.message() or agent.Pace()) or SMALL.keepalive
     assert (pace.is_large, pace.heartbeat_ms) == (is_large, heartbeat_ms)
     assert keepalive.interval_ms + keepalive.timeout_ms == silence_ms
-    assert keepalive.sign_ms + keepalive.doubt_ms < silence_ms - 1000, "an agent has time to take another way"
+    assert keepalive.probe_interval_ms + keepalive.probe_timeout_ms < silence_ms - 1000, (
+        "an agent has time to take another way"
+    )
 
 
 def test_a_cluster_at_a_threshold_does_not_change_its_pace_with_each_node() -> None:

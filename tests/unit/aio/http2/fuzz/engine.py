@@ -10,11 +10,11 @@ from orchestra.aio.http2.grpc import heads
 from orchestra.aio.http2.grpc.messages import framed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED
 from orchestra.aio.http2.hpack import encode
-from orchestra.aio.http2.limits import Limits
+from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import CallError, Method
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
-from orchestra.aio.rpc.http2.link import Link
+from orchestra.aio.rpc.http2.link import BaseConnection
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE
@@ -24,11 +24,16 @@ from tests.virtual_loop import run
 KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 MESSAGES = (b"", b"\xff", StringValue(value="x" * 300).SerializeToString(), bytes(2000))
 REQUESTS = [
-    heads.request_block(f"/{kind}", "h", b"http", "u") + rest
+    heads.fixed_request_block(f"/{kind}", "h", b"http", "u") + rest
     for kind in (*KINDS, "unknown")
-    for rest in (b"", heads.request_block_rest(0.5, (COMPRESSED,)))
-] + [heads.OK, encode(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/")))]
-RESPONSES = [heads.RESPONSE, heads.OK, heads.RESPONSE + heads.OK, encode(((b":status", b"503"),))]
+    for rest in (b"", heads.per_call_request_block(0.5, (COMPRESSED,)))
+] + [heads.OK_TRAILERS_BLOCK, encode(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/")))]
+RESPONSES = [
+    heads.DEFAULT_RESPONSE_BLOCK,
+    heads.OK_TRAILERS_BLOCK,
+    heads.DEFAULT_RESPONSE_BLOCK + heads.OK_TRAILERS_BLOCK,
+    encode(((b":status", b"503"),)),
+]
 
 
 class Socket(asyncio.Transport):
@@ -42,7 +47,7 @@ class Socket(asyncio.Transport):
     write = close = abort = pause_reading = resume_reading = ignore
 
 
-async def play_peer(link: Link, choices: Choices, blocks: list[bytes]) -> None:
+async def play_peer(link: BaseConnection, choices: Choices, blocks: list[bytes]) -> None:
     """Sends frames and lets time pass, then disconnects."""
     unsent = b""
     while choices and link.transport is not None:
@@ -107,13 +112,13 @@ def servers(data: bytes) -> None:
             for kind in KINDS
         }
         state = ServerState(
-            methods, Limits(streams_max=4, ping_pace_seconds=0.1), CLIENT_KEEPALIVE, 3, 1000, 1000
+            methods, Http2Limits(streams_max=4, ping_delay_seconds=0.1), CLIENT_KEEPALIVE, 3, 1000, 1000
         )
         link = ServerConnection(state)
         link.connection_made(Socket())
         link.data_received(frames.PREFACE + frames.settings({frames.INITIAL_WINDOW_SIZE: choices.number()}))
         await play_peer(link, choices, REQUESTS)
-        assert (unexpected, state.calls, state.connections, state.memory.held) == ([], set(), {}, 0)
+        assert (unexpected, state.calls, state.connections, state.memory.held_bytes) == ([], set(), {}, 0)
 
     checked(main)
 
@@ -127,7 +132,7 @@ def clients(data: bytes) -> None:
 
     async def main() -> None:
         channel = Http2Channel("127.0.0.1:1")
-        channel._link = link = ClientConnection(CLIENT_KEEPALIVE)
+        channel._connection = link = ClientConnection(CLIENT_KEEPALIVE)
         link.connection_made(Socket())
         first = {
             frames.INITIAL_WINDOW_SIZE: choices.number() & 0xFFFF,

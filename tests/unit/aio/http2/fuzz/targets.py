@@ -7,20 +7,20 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import CLOSED, DATA, HEADERS, RESET, Connection, Stream
+from orchestra.aio.http2.connection import CLOSED, DATA, HEADERS, RESET, Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
 from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.inbox import Inbox
+from orchestra.aio.http2.grpc.inbox import MessageBuffer
 from orchestra.aio.http2.grpc.messages import BadMessage, framed
 from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
-from orchestra.aio.http2.hpack import Decoder, HpackError, encode
+from orchestra.aio.http2.hpack import HpackDecoder, HpackError, encode
 from orchestra.aio.http2.hpack.decoder import FIELD_OVERHEAD_BYTES, TABLE_BYTES_MAX
-from orchestra.aio.http2.limits import Limits, Memory
+from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from tests.unit.aio.http2.fuzz.choices import REQUEST, Choices, any_frame
 from tests.unit.aio.http2.fuzz.engine import clients, servers
 
 NOW: Final = 1000.0
-_SMALL: Final = Limits(
+_SMALL: Final = Http2Limits(
     streams_max=4,
     stream_window_bytes=70_000,
     connection_window_bytes=100_000,
@@ -29,8 +29,8 @@ _SMALL: Final = Limits(
     header_fields_max=8,
     header_block_bytes_max=400,
     continuations_max=4,
-    idle_work_max=300,
-    answers_bytes_max=2000,
+    overhead_burst=300,
+    paused_output_bytes_max=2000,
     flush_bytes=3000,
 )
 
@@ -39,9 +39,9 @@ class _Watched:
     """A connection whose owner does what choices say. Checks what has to hold at any time."""
 
     def __init__(self, client: bool) -> None:
-        self.memory = Memory(20_000)
-        self.end = Connection(client=client, limits=_SMALL, memory=self.memory)
-        self.streams: dict[int, Stream] = {}
+        self.memory = MemoryBudget(20_000)
+        self.end = Http2Connection(client=client, limits=_SMALL, memory=self.memory)
+        self.streams: dict[int, Http2Stream] = {}
 
     def act(self, choices: Choices) -> None:
         """What a server's or a caller's code may do at any time, also late."""
@@ -62,9 +62,9 @@ class _Watched:
             if what == 3:
                 self.end.sender.reset(stream, ErrorCode.CANCEL)
             elif what == 4:
-                self.end.sender.consumed(stream, min(choices.number(), stream.taken + 10))
+                self.end.sender.consumed(stream, min(choices.number(), stream.consumed_bytes + 10))
             elif what == 5:
-                if not self.end.sender.keep(stream, choices.number() & 0xFFFF):
+                if not self.end.sender.set_reader_bytes(stream, choices.number() & 0xFFFF):
                     self.end.sender.reset(stream, ErrorCode.ENHANCE_YOUR_CALM)
             elif not stream.local_ended and not (stream.pending and stream.pending[-1][1] != 0):
                 if what == 6:
@@ -72,7 +72,7 @@ class _Watched:
                         stream, bytes(choices.number() & 0xFFFF), end=bool(choices.below(2))
                     )
                 else:
-                    self.end.sender.send_headers(stream, heads.OK, end=True)
+                    self.end.sender.send_headers(stream, heads.OK_TRAILERS_BLOCK, end=True)
                     self.end.sender.reset_when_sent(stream, ErrorCode.NO_ERROR)
 
     def receive(self, data: bytes) -> None:
@@ -90,13 +90,13 @@ class _Watched:
 
     def check(self) -> None:
         end = self.end
-        assert end.sender._held == sum(stream.held for stream in end.streams.values())
-        assert self.memory.held == (0 if end._client else end.sender._held)
-        assert end.sender._held <= 20_000 + 65_536 + 10_000 or end._client
-        assert all(end.streams[id].pending for id in end.sender.turns)
+        assert end.sender._held_bytes == sum(stream.held_bytes for stream in end.streams.values())
+        assert self.memory.held_bytes == (0 if end._client else end.sender._held_bytes)
+        assert end.sender._held_bytes <= 20_000 + 65_536 + 10_000 or end._client
+        assert all(end.streams[id].pending for id in end.sender.ready_streams)
         assert end._client or len(end.streams) <= _SMALL.streams_max
-        assert end.sender._send_left >= 0
-        assert sum(map(len, end._rest)) < frames.HEADER_BYTES + _SMALL.frame_bytes_max
+        assert end.sender._connection_window >= 0
+        assert sum(map(len, end._partial_frame)) < frames.HEADER_BYTES + _SMALL.frame_bytes_max
         for _, _, payload in _frames(end.sender.take_output()):
             assert len(payload) <= end.sender._peer_frame_bytes
 
@@ -131,7 +131,7 @@ def connections(data: bytes) -> None:
             watched.receive(choices.take(choices.below(64)))
         watched.check()
     watched.end.sender.discard()
-    assert watched.memory.held == 0
+    assert watched.memory.held_bytes == 0
     assert watched.memory.holders == 0
 
 
@@ -169,17 +169,17 @@ def _meaning(events: list[Any]) -> list[Any]:
 def blocks(data: bytes) -> None:
     """Header blocks decode or fail, within limits, and as a fresh decoder without kept blocks has it."""
     choices = Choices(data)
-    decoder = Decoder(1000, 16)
+    decoder = HpackDecoder(1000, 16)
     seen = [b"\xbe"]
     while choices:
         is_new = choices.below(4)
         block = choices.take(choices.number() & 0xFFF) if is_new else seen[choices.below(len(seen))]
         seen.append(block)
-        plain = Decoder(1000, 16)
+        plain = HpackDecoder(1000, 16)
         plain._table, plain._table_bytes = decoder._table.copy(), decoder._table_bytes
         plain._table_bytes_max = decoder._table_bytes_max
         try:
-            fields = decoder.kept.get(block) or decoder.decode(block)
+            fields = decoder.cache.get(block) or decoder.decode(block)
         except HpackError:
             return
         assert plain.decode(block).fields == fields.fields
@@ -190,7 +190,7 @@ def blocks(data: bytes) -> None:
             <= TABLE_BYTES_MAX
         )
         assert fields.is_too_large or fields.size == sum(map(_size, fields.fields)) <= 1000
-        assert Decoder(1000, 16).decode(encode(fields.fields)).fields == fields.fields
+        assert HpackDecoder(1000, 16).decode(encode(fields.fields)).fields == fields.fields
 
 
 def calls(data: bytes) -> None:
@@ -223,8 +223,8 @@ def calls(data: bytes) -> None:
         value = values[choices.below(len(values))] if choices.below(2) else choices.take(choices.below(32))
         fields.append((name, value))
     for make in (
-        lambda: heads.request_head(Decoder(1 << 20, 1 << 10).decode(encode(fields))),
-        lambda: heads.ResponseHead(fields),
+        lambda: heads.parse_request_headers(HpackDecoder(1 << 20, 1 << 10).decode(encode(fields))),
+        lambda: heads.ResponseHeaders(fields),
         lambda: heads.Trailers(fields),
         lambda: heads.Trailers(fields, first=True),
     ):
@@ -257,11 +257,13 @@ def messages(data: bytes) -> None:
 
 
 def _read(data: bytes, sizes: list[int], single: bool, compressible: bool) -> list[Any]:
-    memory = Memory()
-    connection = Connection(client=False, memory=memory)
+    memory = MemoryBudget()
+    connection = Http2Connection(client=False, memory=memory)
     request = frames.frame(frames.HEADERS, frames.END_HEADERS, 1, REQUEST)
     connection.receive(frames.PREFACE + frames.settings({}) + request, NOW)
-    inbox = Inbox(connection.sender, connection.streams[1], 500, single=single, compressible=compressible)
+    inbox = MessageBuffer(
+        connection.sender, connection.streams[1], 500, single=single, compressible=compressible
+    )
     found: list[Any] = []
     at = 0
     try:
@@ -275,7 +277,7 @@ def _read(data: bytes, sizes: list[int], single: bool, compressible: bool) -> li
     except BadMessage:
         # Which of several errors is found first depends on the cut.
         return ["an error"]
-    assert memory.held <= 500 + 64 + 5
+    assert memory.held_bytes <= 500 + 64 + 5
     return found
 
 
@@ -292,7 +294,7 @@ def dialogues(data: bytes) -> None:
     """Two ends with any windows deliver every byte in order, through any cuts and pauses."""
     choices = Choices(data)
     limits = [
-        Limits(
+        Http2Limits(
             stream_window_bytes=choices.number() % 70_000 + 64,
             connection_window_bytes=choices.number() & 0xFFFFFF,
             frame_bytes_max=1 << 14,
@@ -302,11 +304,12 @@ def dialogues(data: bytes) -> None:
         for _ in range(2)
     ]
     ends = [
-        Connection(client=client, limits=limit) for client, limit in zip((True, False), limits, strict=True)
+        Http2Connection(client=client, limits=limit)
+        for client, limit in zip((True, False), limits, strict=True)
     ]
     wires = [bytearray(), bytearray()]
     talks = [_Talk(), _Talk()]
-    open_streams: list[dict[int, Stream]] = [{}, {}]
+    open_streams: list[dict[int, Http2Stream]] = [{}, {}]
     count = 0
 
     def move(who: int, size: int) -> None:
@@ -342,13 +345,13 @@ def dialogues(data: bytes) -> None:
             count += 1
             payload = bytes((count,)) * size
             if id not in talks[who].sent:
-                ends[who].sender.send_headers(streams[id], heads.RESPONSE)
+                ends[who].sender.send_headers(streams[id], heads.DEFAULT_RESPONSE_BLOCK)
                 talks[who].sent[id] = bytearray()
             talks[who].sent[id] += payload
             ends[who].sender.send_data(streams[id], payload, end=what == 2 and who == 0)
             if what == 2:
                 if who == 1:
-                    ends[who].sender.send_headers(streams[id], heads.OK, end=True)
+                    ends[who].sender.send_headers(streams[id], heads.OK_TRAILERS_BLOCK, end=True)
                 del streams[id]
         elif what == 3:
             ends[who].sender.pause()
@@ -358,7 +361,7 @@ def dialogues(data: bytes) -> None:
             move(who, choices.number() + 1)
     for end in ends:
         end.sender.resume()
-    while any(wires) or any(end.sender.has_output or end.sender.turns for end in ends):
+    while any(wires) or any(end.sender.has_output or end.sender.ready_streams for end in ends):
         move(0, 1 << 20)
         move(1, 1 << 20)
     for talk in talks:
