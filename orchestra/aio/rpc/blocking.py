@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.http2.connection import DATA, HEADERS, WRITABLE, Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import Http2Error
-from orchestra.aio.http2.grpc.heads import (
+from orchestra.aio.http2.grpc.headers import (
     ResponseHeaders,
     Trailers,
     fixed_request_block,
     per_call_request_block,
 )
-from orchestra.aio.http2.grpc.inbox import MessageBuffer
+from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
 from orchestra.aio.http2.grpc.messages import PREFIX, BadMessage
 from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc.heads import fixed_request_block
+from orchestra.aio.http2.grpc.headers import fixed_request_block
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE
 from orchestra.linux.socket_filter import RETURN, attach_filter

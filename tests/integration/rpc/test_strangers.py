@@ -14,7 +14,7 @@ from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import CallError, Method
 from orchestra.aio.rpc.http2 import server_connection, sockets
@@ -23,7 +23,7 @@ from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
 
 PATH = "/t.T/Call"
-HEAD = heads.fixed_request_block(PATH, "h", b"http", "stranger")
+HEAD = headers.fixed_request_block(PATH, "h", b"http", "stranger")
 
 
 async def echo(request: bytes, context: Any) -> bytes:
@@ -127,7 +127,7 @@ async def test_requests_without_end_leave_room_for_others(monkeypatch: pytest.Mo
 
 async def status(stranger: Stranger) -> Code:
     """How the next call without a response ends."""
-    return heads.Trailers((await stranger.hears(http2.HEADERS)).fields, first=True).code
+    return headers.Trailers((await stranger.hears(http2.HEADERS)).fields, first=True).code
 
 
 async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
@@ -146,7 +146,7 @@ async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
 
 
 async def test_a_burst_of_requests_is_served_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("orchestra.aio.rpc.http2.link._READ_BUDGET_SECONDS", 0)
+    monkeypatch.setattr("orchestra.aio.rpc.http2.base_connection._READ_BUDGET_SECONDS", 0)
     async with serving() as (_, port), connected(port) as stranger:
         sender = stranger.end.sender
         for _ in range(2000):

@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.aio.http2.connection import Event
 from orchestra.aio.http2.limits import Http2Limits
-from orchestra.aio.rpc.http2.link import BaseConnection
+from orchestra.aio.rpc.http2.base_connection import BaseConnection
 from orchestra.aio.rpc.limits import Keepalive
 from tests.virtual_loop import run
 

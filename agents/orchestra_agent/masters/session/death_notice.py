@@ -6,7 +6,7 @@ The spawner has no gRPC, so the agent encodes the call in advance: all the bytes
 from collections.abc import Callable, Iterable, Sequence
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc.heads import fixed_request_block, per_call_request_block
+from orchestra.aio.http2.grpc.headers import fixed_request_block, per_call_request_block
 from orchestra.aio.http2.grpc.messages import framed
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession

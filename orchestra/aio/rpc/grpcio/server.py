@@ -15,7 +15,7 @@ import grpc.aio
 from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Code, Metadata, Method, RequestOrigin, Tls
 from orchestra.aio.rpc.grpcio.arguments import server_arguments
 from orchestra.aio.rpc.grpcio.errors import STATUS_CODES
-from orchestra.aio.rpc.grpcio.liveness import KeepaliveMonitor
+from orchestra.aio.rpc.grpcio.keepalive_monitor import KeepaliveMonitor
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import UsageError
 

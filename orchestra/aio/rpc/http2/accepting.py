@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.link import peer_of
+from orchestra.aio.rpc.http2.base_connection import peer_of
 from orchestra.aio.rpc.limits import HANDSHAKE_MS_MAX, HANDSHAKES_MAX
 from orchestra.base.log import get_logger
 

@@ -11,14 +11,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Tls
+from orchestra.aio.rpc.http2.base_connection import ExplainedConnectionError
 from orchestra.aio.rpc.http2.client_call import ClientCall, ClientMethod
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
-from orchestra.aio.rpc.http2.link import ExplainedConnectionError
 from orchestra.aio.rpc.http2.sockets import dial
 from orchestra.aio.rpc.limits import (
     CLIENT_KEEPALIVE,
@@ -78,7 +78,7 @@ class Http2Channel:
 
         `streams` is (streams requests, streams responses).
         """
-        fixed_headers = heads.fixed_request_block(
+        fixed_headers = headers.fixed_request_block(
             path, self._authority, b"https" if self._tls else b"http", _USER_AGENT
         )
         return partial(self._call, ClientMethod(path, fixed_headers, encode, decode, *streams))

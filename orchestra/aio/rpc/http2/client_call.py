@@ -11,14 +11,14 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
-from orchestra.aio.http2.grpc.heads import (
+from orchestra.aio.http2.grpc.headers import (
     ResponseHeaders,
     Trailers,
     parse_response_headers,
     parse_trailers,
     per_call_request_block,
 )
-from orchestra.aio.http2.grpc.inbox import MessageBuffer
+from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
 from orchestra.aio.http2.grpc.messages import BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import BY_RESET, Code

@@ -17,7 +17,7 @@ from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.http2.link import BaseConnection, ExplainedConnectionError
+from orchestra.aio.rpc.http2.base_connection import BaseConnection, ExplainedConnectionError
 from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
 

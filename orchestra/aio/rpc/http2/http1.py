@@ -13,7 +13,7 @@ from multidict import CIMultiDict
 
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import RequestOrigin
-from orchestra.aio.rpc.http2.link import peer_of
+from orchestra.aio.rpc.http2.base_connection import peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.web import (
     CLOSE,

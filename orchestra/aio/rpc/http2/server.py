@@ -17,7 +17,7 @@ from typing import Final
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import Method, Tls
 from orchestra.aio.rpc.http2.accepting import Acceptor, PendingConnection
-from orchestra.aio.rpc.http2.handover import Http1Handover
+from orchestra.aio.rpc.http2.http1_handover import Http1Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.http2.sockets import bind, connections_max

@@ -11,14 +11,14 @@ from typing import Any, Final, NoReturn
 
 from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.heads import RequestHeaders
-from orchestra.aio.http2.grpc.inbox import MessageBuffer, single_small_message
+from orchestra.aio.http2.grpc import headers as heads
+from orchestra.aio.http2.grpc.headers import RequestHeaders
+from orchestra.aio.http2.grpc.message_buffer import MessageBuffer, single_small_message
 from orchestra.aio.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, RequestOrigin
-from orchestra.aio.rpc.http2.link import LARGE_WRITE_BYTES, BaseConnection, peer_of
+from orchestra.aio.rpc.http2.base_connection import LARGE_WRITE_BYTES, BaseConnection, peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.base.log import get_logger
 

@@ -11,14 +11,14 @@ from orchestra.aio.batches import call_in_batches
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
-from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.heads import RequestHeaders
+from orchestra.aio.http2.grpc import headers as heads
+from orchestra.aio.http2.grpc.headers import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.rpc.http2.link import BaseConnection
-from orchestra.aio.rpc.http2.plain import RejectedRequest
+from orchestra.aio.rpc.http2.base_connection import BaseConnection
+from orchestra.aio.rpc.http2.discarded_bodies import RejectedRequest
+from orchestra.aio.rpc.http2.http2_request import Http2Request
 from orchestra.aio.rpc.http2.server_call import ServerCall
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.http2.web_call import Http2Request
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
 
 

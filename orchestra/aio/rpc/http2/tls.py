@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.http2.base_connection import ExplainedConnectionError
 from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
-from orchestra.aio.rpc.http2.link import ExplainedConnectionError
 
 # The content types that a TLS connection's first byte can have. Source: RFC 8446 §5.1.
 HANDSHAKE: Final = 0x16

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.aio.http2.errors import StreamFailure
-from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
 from orchestra.aio.http2.grpc.status import Code, decode_message, encode_message
 from orchestra.aio.http2.grpc.timeouts import decode_timeout, encode_timeout
@@ -21,16 +21,16 @@ def block(*encoded: bytes) -> HeaderBlock:
     return HpackDecoder(1 << 20, 1 << 10).decode(b"".join(encoded))
 
 
-def request(*fields: tuple[bytes, bytes], method: bytes = b"POST") -> heads.RequestHeaders:
-    return heads.parse_request_headers(HeaderBlock(((b":method", method), *POST[1:], *fields), 0, False))
+def request(*fields: tuple[bytes, bytes], method: bytes = b"POST") -> headers.RequestHeaders:
+    return headers.parse_request_headers(HeaderBlock(((b":method", method), *POST[1:], *fields), 0, False))
 
 
 def test_a_request_says_what_its_caller_has_set() -> None:
     metadata = (("a", "text"), ("b-bin", b"\0\xff"), ("a", "again"))
-    head = heads.parse_request_headers(
+    head = headers.parse_request_headers(
         block(
-            heads.fixed_request_block("/a.B/C", "h:1", b"http", "me"),
-            heads.per_call_request_block(2.5, metadata),
+            headers.fixed_request_block("/a.B/C", "h:1", b"http", "me"),
+            headers.per_call_request_block(2.5, metadata),
         )
     )
     assert (head.path, head.timeout_seconds, head.rejection, head.accepts_gzip) == ("/a.B/C", 2.5, None, True)
@@ -86,7 +86,7 @@ def test_a_statuss_message_arrives_and_is_a_legal_value(text: str) -> None:
     ("value", "text"), [(b"50%", "50%"), (b"%zz%41", "%zzA"), (b"\xff", "�"), (b" a ", " a ")]
 )
 def test_a_message_that_is_badly_encoded_is_kept(value: bytes, text: str) -> None:
-    assert heads.Trailers(((b"grpc-status", b"2"), (b"grpc-message", value))).details == text
+    assert headers.Trailers(((b"grpc-status", b"2"), (b"grpc-message", value))).details == text
 
 
 texts = st.text(st.characters(min_codepoint=0x20, max_codepoint=0x7E)).map(str.strip)
@@ -106,7 +106,7 @@ def test_metadata_arrives(metadata: Any) -> None:
 def test_metadata_that_http_cannot_carry_is_refused(pair: tuple[str, str]) -> None:
     with pytest.raises(ValueError):
         to_fields((pair,))
-    ended = heads.parse_trailers(block(heads.trailers_block(Code.OK, "", (pair,))))
+    ended = headers.parse_trailers(block(headers.trailers_block(Code.OK, "", (pair,))))
     assert ended.code is Code.INTERNAL
 
 
@@ -122,7 +122,7 @@ def test_binary_metadata_with_padding_in_several_values() -> None:
 
 @pytest.mark.parametrize("code", Code)
 def test_every_status_arrives(code: Code) -> None:
-    ended = heads.parse_trailers(block(heads.trailers_block(code, "why: 5 %", (("k", "v"),))))
+    ended = headers.parse_trailers(block(headers.trailers_block(code, "why: 5 %", (("k", "v"),))))
     assert (ended.code, ended.details, ended.metadata, ended.has_status) == (
         code,
         "why: 5 %",
@@ -133,7 +133,7 @@ def test_every_status_arrives(code: Code) -> None:
 
 @pytest.mark.parametrize("number", [b"99", b"x", b"", b"9" * 5000])
 def test_an_unknown_status_is_unknown(number: bytes) -> None:
-    assert heads.Trailers(((b"grpc-status", number),)).code is Code.UNKNOWN
+    assert headers.Trailers(((b"grpc-status", number),)).code is Code.UNKNOWN
 
 
 @pytest.mark.parametrize(
@@ -152,9 +152,11 @@ def test_an_unknown_status_is_unknown(number: bytes) -> None:
     ],
 )
 def test_an_http_status_stands_for_one_of_grpc(status: bytes, code: Code) -> None:
-    assert heads.ResponseHeaders(((b":status", status),)).code is code
+    assert headers.ResponseHeaders(((b":status", status),)).code is code
 
 
 def test_a_response_of_another_type_is_no_grpc() -> None:
-    assert heads.ResponseHeaders(((b":status", b"200"), GRPC)).code is None
-    assert heads.ResponseHeaders(((b":status", b"200"), (b"content-type", b"text/html"))).code is Code.UNKNOWN
+    assert headers.ResponseHeaders(((b":status", b"200"), GRPC)).code is None
+    assert (
+        headers.ResponseHeaders(((b":status", b"200"), (b"content-type", b"text/html"))).code is Code.UNKNOWN
+    )

@@ -1,9 +1,9 @@
 """Reads decisions and frames from a fuzzer's input."""
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc import headers
 
-REQUEST = heads.fixed_request_block("/a.B/C", "h", b"http", "u")
+REQUEST = headers.fixed_request_block("/a.B/C", "h", b"http", "u")
 
 
 class Choices:
@@ -47,6 +47,6 @@ def any_frame(choices: Choices) -> bytes:
         return frames.frame(kind, 0, 0, choices.number().to_bytes(4, "big") + bytes(4))
     if kind == frames.HEADERS and choices.below(4):
         flags &= frames.END_STREAM
-        block = REQUEST if choices.below(4) else heads.OK_TRAILERS_BLOCK
+        block = REQUEST if choices.below(4) else headers.OK_TRAILERS_BLOCK
         return frames.frame(kind, flags | frames.END_HEADERS, stream, block)
     return frames.frame(kind, flags, stream, choices.take(choices.number() & 0x7FFF))

@@ -6,15 +6,15 @@ from typing import Any
 from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.messages import framed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import CallError, Method
+from orchestra.aio.rpc.http2.base_connection import BaseConnection
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
-from orchestra.aio.rpc.http2.link import BaseConnection
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE
@@ -24,14 +24,14 @@ from tests.virtual_loop import run
 KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 MESSAGES = (b"", b"\xff", StringValue(value="x" * 300).SerializeToString(), bytes(2000))
 REQUESTS = [
-    heads.fixed_request_block(f"/{kind}", "h", b"http", "u") + rest
+    headers.fixed_request_block(f"/{kind}", "h", b"http", "u") + rest
     for kind in (*KINDS, "unknown")
-    for rest in (b"", heads.per_call_request_block(0.5, (COMPRESSED,)))
-] + [heads.OK_TRAILERS_BLOCK, encode(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/")))]
+    for rest in (b"", headers.per_call_request_block(0.5, (COMPRESSED,)))
+] + [headers.OK_TRAILERS_BLOCK, encode(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/")))]
 RESPONSES = [
-    heads.DEFAULT_RESPONSE_BLOCK,
-    heads.OK_TRAILERS_BLOCK,
-    heads.DEFAULT_RESPONSE_BLOCK + heads.OK_TRAILERS_BLOCK,
+    headers.DEFAULT_RESPONSE_BLOCK,
+    headers.OK_TRAILERS_BLOCK,
+    headers.DEFAULT_RESPONSE_BLOCK + headers.OK_TRAILERS_BLOCK,
     encode(((b":status", b"503"),)),
 ]
 

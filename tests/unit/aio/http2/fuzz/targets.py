@@ -9,8 +9,8 @@ from typing import Any, Final
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.connection import CLOSED, DATA, HEADERS, RESET, Http2Connection, Http2Stream
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
-from orchestra.aio.http2.grpc import heads
-from orchestra.aio.http2.grpc.inbox import MessageBuffer
+from orchestra.aio.http2.grpc import headers
+from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
 from orchestra.aio.http2.grpc.messages import BadMessage, framed
 from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
 from orchestra.aio.http2.hpack import HpackDecoder, HpackError, encode
@@ -72,7 +72,7 @@ class _Watched:
                         stream, bytes(choices.number() & 0xFFFF), end=bool(choices.below(2))
                     )
                 else:
-                    self.end.sender.send_headers(stream, heads.OK_TRAILERS_BLOCK, end=True)
+                    self.end.sender.send_headers(stream, headers.OK_TRAILERS_BLOCK, end=True)
                     self.end.sender.reset_when_sent(stream, ErrorCode.NO_ERROR)
 
     def receive(self, data: bytes) -> None:
@@ -223,10 +223,10 @@ def calls(data: bytes) -> None:
         value = values[choices.below(len(values))] if choices.below(2) else choices.take(choices.below(32))
         fields.append((name, value))
     for make in (
-        lambda: heads.parse_request_headers(HpackDecoder(1 << 20, 1 << 10).decode(encode(fields))),
-        lambda: heads.ResponseHeaders(fields),
-        lambda: heads.Trailers(fields),
-        lambda: heads.Trailers(fields, first=True),
+        lambda: headers.parse_request_headers(HpackDecoder(1 << 20, 1 << 10).decode(encode(fields))),
+        lambda: headers.ResponseHeaders(fields),
+        lambda: headers.Trailers(fields),
+        lambda: headers.Trailers(fields, first=True),
     ):
         try:
             head: Any = make()
@@ -345,13 +345,13 @@ def dialogues(data: bytes) -> None:
             count += 1
             payload = bytes((count,)) * size
             if id not in talks[who].sent:
-                ends[who].sender.send_headers(streams[id], heads.DEFAULT_RESPONSE_BLOCK)
+                ends[who].sender.send_headers(streams[id], headers.DEFAULT_RESPONSE_BLOCK)
                 talks[who].sent[id] = bytearray()
             talks[who].sent[id] += payload
             ends[who].sender.send_data(streams[id], payload, end=what == 2 and who == 0)
             if what == 2:
                 if who == 1:
-                    ends[who].sender.send_headers(streams[id], heads.OK_TRAILERS_BLOCK, end=True)
+                    ends[who].sender.send_headers(streams[id], headers.OK_TRAILERS_BLOCK, end=True)
                 del streams[id]
         elif what == 3:
             ends[who].sender.pause()

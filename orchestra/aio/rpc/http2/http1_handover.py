@@ -9,7 +9,7 @@ import asyncio
 from typing import cast
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
+from orchestra.aio.rpc.http2.base_connection import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX

@@ -9,12 +9,12 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc.heads import RequestHeaders
+from orchestra.aio.http2.grpc.headers import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.stream import Http2Stream
-from orchestra.aio.rpc.http2.link import LARGE_WRITE_BYTES, BaseConnection, peer_of
-from orchestra.aio.rpc.http2.plain import UnreadBody
+from orchestra.aio.rpc.http2.base_connection import LARGE_WRITE_BYTES, BaseConnection, peer_of
+from orchestra.aio.rpc.http2.discarded_bodies import UnreadBody
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.web import CLOSE, Headers, HttpHandler, HttpRequest, HttpResponse
 from orchestra.base.log import get_logger

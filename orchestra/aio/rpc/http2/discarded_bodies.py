@@ -7,7 +7,7 @@ two classes here are owners too, and have the same four event methods.
 from typing import Final
 
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc.heads import HttpRejection
+from orchestra.aio.http2.grpc.headers import HttpRejection
 from orchestra.aio.http2.sending import Sender
 from orchestra.aio.http2.stream import Http2Stream
 
