@@ -6,12 +6,13 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 from orchestra.client import Client
 from orchestra.client.waiting.watches import follow
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 
 NODE_PORT = 30080
@@ -54,14 +55,14 @@ class Tour:
         expect("Traceback" not in output, f"orchestra {' '.join(words)} printed a traceback: {output}")
         return output
 
-    async def pods(self, labels: str) -> list[UntypedObject]:
+    async def pods(self, labels: str) -> list[Any]:
         """Pods that are not being deleted."""
         found = await self.client.list(POD, "default", labels=labels)
         return [pod for pod in found.items if not pod.metadata.HasField("deletionTimestamp")]
 
-    async def ready_pods(self, labels: str, count: int) -> list[UntypedObject]:
+    async def ready_pods(self, labels: str, count: int) -> list[Any]:
         """Waits until there are exactly `count` pods and all are ready."""
-        found: list[UntypedObject] = []
+        found: list[Any] = []
         key, _, value = labels.partition("=")
 
         def enough(pods: object) -> bool:
@@ -80,7 +81,7 @@ class Tour:
             raise Failed(f"not {count} ready pods with {labels} in {WAIT_SECONDS:g} s: {states}") from None
         return found
 
-    async def deployment(self, name: str = "web") -> UntypedObject:
+    async def deployment(self, name: str = "web") -> Any:
         """The present state of a Deployment."""
         return await self.client.get(DEPLOYMENT, "default", name)
 
@@ -92,7 +93,7 @@ class Tour:
     async def availability(self, name: str) -> AsyncIterator[list[int]]:
         """Collects the number of ready pods of an app after each change, while the block runs."""
         seen: list[int] = []
-        pods: dict[str, UntypedObject] = {}
+        pods: dict[str, Any] = {}
         first = asyncio.Event()
 
         async def watch() -> None:

@@ -3,13 +3,14 @@
 import asyncio
 import time
 from pathlib import Path
+from typing import Any
 
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.watches import follow, until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_node_ports
-from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, REPLICA_SET, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, REPLICA_SET
 from orchestra.pb import apps
 from orchestra.pb import autoscaling_v2_pb2 as autoscaling
 from scripts.benchmarks.figures import Figure, latency, percentile
@@ -57,10 +58,10 @@ def autoscaler(kind: str, name: str, least: int, most: int) -> autoscaling.Horiz
     return made
 
 
-async def measured(client: Client, name: str) -> UntypedObject | None:
+async def measured(client: Client, name: str) -> Any | None:
     """Waits until an autoscaler has measurements of its pods, and returns it."""
 
-    def is_active(found: UntypedObject | None) -> bool:
+    def is_active(found: Any | None) -> bool:
         conditions = found.status.conditions if found else ()
         return any(each.type == "ScalingActive" and each.status == "True" for each in conditions)
 

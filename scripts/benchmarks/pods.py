@@ -5,13 +5,14 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
+from typing import Any
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.objects.kinds import NODE, POD, UntypedObject
+from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import apps, core
 from orchestra.security.auth.model import SUPERUSERS
@@ -44,7 +45,7 @@ async def cluster_of(
 async def need_pod_network(client: Client) -> None:
     """Raises RuntimeError unless the kernel serves Services: the figure would be that of the proxy."""
 
-    def all_have_one(nodes: Mapping[str, UntypedObject]) -> bool:
+    def all_have_one(nodes: Mapping[str, Any]) -> bool:
         said = [
             each for node in nodes.values() for each in node.status.conditions if each.type == POD_NETWORK
         ]
@@ -133,7 +134,7 @@ async def agent_failover_ms() -> list[Figure]:
     taken: list[float] = []
     async with cluster_of(3, keep=False) as (cluster, client):
         await client.create(sleepers("six", 6))
-        running: list[UntypedObject] = []
+        running: list[Any] = []
 
         def six_running(pods: object) -> bool:
             assert isinstance(pods, dict)

@@ -8,12 +8,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from orchestra.client import Client
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.process import descendants
-from orchestra.objects.kinds import NODE, REPLICA_SET, UntypedObject
+from orchestra.objects.kinds import NODE, REPLICA_SET
 from orchestra.objects.pods.readiness import is_ready
 from scripts.benchmarks import rest
 from scripts.benchmarks.figures import Figure
@@ -61,7 +61,7 @@ async def processes() -> list[Figure]:
 
 @contextlib.asynccontextmanager
 async def _master(count: int) -> AsyncIterator[_Master]:
-    def all_ready(nodes: Mapping[str, UntypedObject]) -> bool:
+    def all_ready(nodes: Mapping[str, Any]) -> bool:
         return len(nodes) >= AGENTS and all(map(is_ready, nodes.values()))
 
     flags = ["--audit-level=none", "--node-eviction-grace=1h", f"--processes={count}"]
@@ -87,7 +87,7 @@ async def _get(count: int, master: _Master, round_: int) -> float:
 
 
 async def _run_pods(count: int, master: _Master, round_: int) -> float:
-    def all_run(sets: Mapping[str, UntypedObject]) -> bool:
+    def all_run(sets: Mapping[str, Any]) -> bool:
         return sum(each.status.readyReplicas for each in sets.values()) == (round_ + 1) * count
 
     began = time.perf_counter()

@@ -9,12 +9,13 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.watches import follow, gone, until
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import apps, core
@@ -123,7 +124,7 @@ class _Cycles:
     async def watch(self) -> None:
         """Follows the Deployments until it is cancelled."""
 
-        def note(found: Mapping[str, UntypedObject]) -> bool:
+        def note(found: Mapping[str, Any]) -> bool:
             for each in found.values():
                 asleep = self._asleep[each.metadata.name]
                 if waking_replicas(each):

@@ -4,12 +4,12 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Expired, Unavailable
 from orchestra.client import Client
 from orchestra.linux.rtnetlink import Rtnetlink
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra_agent.network.addressing.layout import PODS
@@ -98,7 +98,7 @@ async def ready_pods(client: Client, seconds: float) -> dict[str, str]:
     raise TimeoutError(f"not {REPLICAS} ready pods after {seconds:g} s: {state}")
 
 
-def _settled(deployment: UntypedObject, pods: list[UntypedObject]) -> bool:
+def _settled(deployment: Any, pods: list[Any]) -> bool:
     status = deployment.status
     return (
         status.observedGeneration >= deployment.metadata.generation
@@ -108,7 +108,7 @@ def _settled(deployment: UntypedObject, pods: list[UntypedObject]) -> bool:
     )
 
 
-def _describe(pod: UntypedObject) -> str:
+def _describe(pod: Any) -> str:
     deleting = " deleting" if pod.metadata.HasField("deletionTimestamp") else ""
     ready = "ready" if is_ready(pod) else "not ready"
     return f"{pod.metadata.name} {pod.status.phase} {ready}{deleting} on {pod.spec.nodeName}"

@@ -5,7 +5,7 @@ A growth point is written `Pod:spec.containers.env`. It names a list, a map or a
 
 from collections.abc import Iterator
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -13,7 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from orchestra.objects import kinds
 from orchestra.objects.codec import decode
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from scripts.cost_fuzzer.items import MESSAGES, TEXTS
 from tests.unit.store.samples import NAMED_BY_SPEC, sample
 
@@ -55,7 +55,7 @@ def field_at(point: str) -> FieldDescriptor:
     return field
 
 
-def base_object(kind: Kind, name: str) -> UntypedObject:
+def base_object(kind: Kind, name: str) -> Any:
     """A small valid object. Those that select pods select the ones of the fuzzer's own workload."""
     if kind in NAMED_BY_SPEC:
         name = f"{name}.example.com"
@@ -67,7 +67,7 @@ def base_object(kind: Kind, name: str) -> UntypedObject:
     return obj
 
 
-def grow(obj: UntypedObject, point: str, count: int, *, is_empty: bool) -> None:
+def grow(obj: Any, point: str, count: int, *, is_empty: bool) -> None:
     """Adds `count` items at a growth point. is_empty: they have no fields, and so are short and invalid."""
     *parents, name = point.partition(":")[2].split(".")
     holder = obj
@@ -94,7 +94,7 @@ def grow(obj: UntypedObject, point: str, count: int, *, is_empty: bool) -> None:
         values.extend(_message(field.message_type, number) for number in range(len(values), count))
 
 
-def _grow_map(entries: UntypedObject, value: FieldDescriptor, count: int) -> None:
+def _grow_map(entries: Any, value: FieldDescriptor, count: int) -> None:
     for number in range(count):
         if value.message_type is None:
             entries[f"k{number}"] = _scalar(value, 0)

@@ -5,7 +5,7 @@ import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import yaml
 
@@ -17,7 +17,6 @@ from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, to_manifest
 from orchestra.objects.envelopes import envelope
-from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import api_v1_pb2 as api
 from scripts.cost_fuzzer.items import Json
 from scripts.cost_fuzzer.masters import REQUEST_SECONDS, Masters
@@ -51,7 +50,7 @@ class Answer(NamedTuple):
 class Sent:
     """An object to send, given as a manifest or as a message. Each form is made when it is first needed."""
 
-    def __init__(self, source: Json | UntypedObject) -> None:
+    def __init__(self, source: Json | Any) -> None:
         self._source = source
         if isinstance(source, dict):
             self.api_version = source["apiVersion"]
@@ -77,7 +76,7 @@ class Sent:
         return self._source if isinstance(self._source, dict) else to_manifest(self._source)
 
     @cached_property
-    def message(self) -> UntypedObject:
+    def message(self) -> Any:
         """The message of a built-in object."""
         return from_manifest(self._source)[0] if isinstance(self._source, dict) else self._source
 
@@ -107,7 +106,7 @@ class Sender:
         self.channel = open_channel(self._address, tls=masters.user.tls(self._address))
         self.objects = stub(self.channel, api.DESCRIPTOR.services_by_name["Objects"], masters.user.metadata)
 
-    def _options(self, headers: Mapping[str, str]) -> dict[str, UntypedObject]:
+    def _options(self, headers: Mapping[str, str]) -> dict[str, Any]:
         token = {"Authorization": f"Bearer {self.masters.user.token}"}
         return {"headers": {**token, **headers}, "server_hostname": CLUSTER_NAME}
 

@@ -1,7 +1,7 @@
 """Carries out one input of the cost fuzzer: makes its objects, sends and uses them, and deletes them again."""
 
 import asyncio
-from typing import Final
+from typing import Any, Final
 
 from orchestra.objects import kinds
 from orchestra.objects.codec.wire import count_values
@@ -37,7 +37,7 @@ async def _send_grown(sender: Sender, tried: Input, name: str) -> Answer:
     points = tried.shape.split("+")
     base = base_object(kinds.BY_NAME[points[0].partition(":")[0]], name)
 
-    def grown(count: int) -> kinds.UntypedObject:
+    def grown(count: int) -> Any:
         obj = copy_of(base)
         for point in points:
             grow(obj, point, count, is_empty=tried.is_empty)

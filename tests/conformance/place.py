@@ -15,7 +15,7 @@ from orchestra.cli.main import run
 from orchestra.client import Client, WatchEvent
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.codec import from_manifest, to_manifest
-from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, POD, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, POD, Kind, kind_of
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.waiting import DEADLINE_SECONDS, Wait, until, until_heard, until_read
 
@@ -83,7 +83,7 @@ def config_map(name: str, value: str = "", **labels: str) -> Manifest:
     }
 
 
-def message(manifest: Manifest) -> UntypedObject:
+def message(manifest: Manifest) -> Any:
     """The object that a manifest describes."""
     obj, violations = from_manifest(manifest)
     assert not violations, violations
@@ -91,48 +91,48 @@ def message(manifest: Manifest) -> UntypedObject:
     return obj
 
 
-def condition(obj: UntypedObject, kind: str) -> Any:
+def condition(obj: Any, kind: str) -> Any:
     """The object's condition of a type, or None."""
     return next((found for found in obj.status.conditions if found.type == kind), None)
 
 
-def is_true(obj: UntypedObject, kind: str) -> bool:
+def is_true(obj: Any, kind: str) -> bool:
     """Whether a condition is there and True."""
     found = condition(obj, kind)
     return found is not None and found.status == "True"
 
 
-def is_ready(obj: UntypedObject) -> bool:
+def is_ready(obj: Any) -> bool:
     """Whether it is Ready."""
     return is_true(obj, "Ready")
 
 
-def is_running(obj: UntypedObject) -> bool:
+def is_running(obj: Any) -> bool:
     """Whether the pod runs."""
     return bool(obj.status.phase == "Running")
 
 
-def is_over(obj: UntypedObject) -> bool:
+def is_over(obj: Any) -> bool:
     """Whether the pod has ended for good."""
     return obj.status.phase in ("Succeeded", "Failed")
 
 
-def is_deleting(obj: UntypedObject) -> bool:
+def is_deleting(obj: Any) -> bool:
     """Whether it is on its way out."""
     return bool(obj.metadata.HasField("deletionTimestamp"))
 
 
-def controller(obj: UntypedObject) -> str:
+def controller(obj: Any) -> str:
     """The uid of the owner that controls it, "" if none does."""
     return next((owner.uid for owner in obj.metadata.ownerReferences if owner.controller), "")
 
 
-def restarts(obj: UntypedObject) -> int:
+def restarts(obj: Any) -> int:
     """How often the pod's first container was restarted."""
     return sum(status.restartCount for status in obj.status.containerStatuses[:1])
 
 
-def names(objects: Sequence[UntypedObject]) -> set[str]:
+def names(objects: Sequence[Any]) -> set[str]:
     """Their names."""
     return {obj.metadata.name for obj in objects}
 

@@ -8,7 +8,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from tests.waiting import DEADLINE_SECONDS, Wait
 
 # With this flag of a master, an agent that is starved for seconds loses its session, but not its pods.
@@ -43,7 +43,7 @@ async def cluster_of(agents: int, **options: Any) -> AsyncIterator[tuple[LocalCl
 
 
 async def until_objects(
-    client: Client, kind: Kind, namespace: str, holds: Callable[[Mapping[str, UntypedObject]], object]
+    client: Client, kind: Kind, namespace: str, holds: Callable[[Mapping[str, Any]], object]
 ) -> None:
     """Waits until `holds` is true of all objects of a kind, by `namespace/name`. Masters may die meanwhile."""
     __tracebackhide__ = True

@@ -1,16 +1,16 @@
 """The manifests of examples/, for tests on real processes."""
 
 from pathlib import Path
+from typing import Any
 
 from orchestra.client import Client
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.manifests import load_documents
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
 PROBE_SECONDS = 60
 
 
-async def apply(client: Client, name: str) -> list[UntypedObject]:
+async def apply(client: Client, name: str) -> list[Any]:
     """Applies one, and answers what it has come to.
 
     Its pods may take their time to say that they are ready: here nobody is to be taken out of rotation because

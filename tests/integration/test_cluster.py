@@ -7,6 +7,7 @@ import signal
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -15,7 +16,7 @@ from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.control.agents.health.crash_detection import TLS_SECONDS, VOUCH_SECONDS_MAX
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendants, free_port
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from scripts.load import Load, ask
@@ -38,7 +39,7 @@ either_load = pytest.mark.parametrize(
 )
 
 
-def alive(pods: Mapping[str, UntypedObject], app: str) -> list[UntypedObject]:
+def alive(pods: Mapping[str, Any], app: str) -> list[Any]:
     return [
         pod
         for pod in pods.values()
@@ -46,11 +47,11 @@ def alive(pods: Mapping[str, UntypedObject], app: str) -> list[UntypedObject]:
     ]
 
 
-async def ready(client: Client, app: str, count: int) -> list[UntypedObject]:
+async def ready(client: Client, app: str, count: int) -> list[Any]:
     """Waits for just so many pods of an app, all ready."""
-    found: list[UntypedObject] = []
+    found: list[Any] = []
 
-    def enough(pods: Mapping[str, UntypedObject]) -> bool:
+    def enough(pods: Mapping[str, Any]) -> bool:
         found[:] = alive(pods, app)
         return len(found) == count and all(is_ready(pod) for pod in found)
 
@@ -81,7 +82,7 @@ async def test_the_web_application_rolls_forth_and_back_without_a_failed_request
         counts: list[int] = []
 
         async def watch() -> None:
-            pods: dict[str, UntypedObject] = {}
+            pods: dict[str, Any] = {}
             async for event in client.watch(POD, "default", labels="app=web", bookmarks=True):
                 if event.obj is None:
                     counts.append(sum(is_ready(pod) for pod in alive(pods, "web")))
@@ -130,7 +131,7 @@ async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
         victim = next(iter(before.values())).spec.nodeName
         cluster.kill(cluster.agents[victim])
 
-        def awaited(nodes: Mapping[str, UntypedObject]) -> bool:
+        def awaited(nodes: Mapping[str, Any]) -> bool:
             return any(
                 c.reason == "AgentRestarting" for node in nodes.values() for c in node.status.conditions
             )
@@ -179,7 +180,7 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
             agent = cluster.agents[victim]
             os.kill(agent.pid, signal.SIGTERM)
 
-            def elsewhere(pods: Mapping[str, UntypedObject]) -> bool:
+            def elsewhere(pods: Mapping[str, Any]) -> bool:
                 found = alive(pods, "web")
                 return len(pods) == 3 and all(is_ready(p) and p.spec.nodeName != victim for p in found)
 
@@ -205,7 +206,7 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
         os.kill(spawner, signal.SIGSTOP)
         cluster.kill(cluster.agents[victim])
 
-        def replaced(pods: Mapping[str, UntypedObject]) -> bool:
+        def replaced(pods: Mapping[str, Any]) -> bool:
             found = alive(pods, "sleepers")
             return len(found) == 3 and all(is_ready(p) and p.metadata.uid not in lost for p in found)
 
@@ -230,7 +231,7 @@ async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
         here = {pod.metadata.uid for pod in before if pod.spec.nodeName == victim}
         os.kill(spawner_of(cluster.agents[victim]), signal.SIGKILL)
 
-        def anew(pods: Mapping[str, UntypedObject]) -> bool:
+        def anew(pods: Mapping[str, Any]) -> bool:
             found = alive(pods, "sleepers")
             restarted = {
                 p.metadata.uid for p in found if any(s.restartCount for s in p.status.containerStatuses)
@@ -287,7 +288,7 @@ async def test_keepers_keep_their_numbers() -> None:
         free = sleepers[0].metadata.name
         await client.patch(POD, "default", free, {"metadata": {"labels": {"tier": "front"}}})
 
-        def let_go(pods: Mapping[str, UntypedObject]) -> bool:
+        def let_go(pods: Mapping[str, Any]) -> bool:
             pod = pods.get(f"default/{free}")
             back = [p for p in alive(pods, "sleepers") if p.metadata.labels["tier"] == "back" and is_ready(p)]
             return pod is not None and not pod.metadata.ownerReferences and len(back) == 3
@@ -312,7 +313,7 @@ async def test_a_container_that_dies_is_restarted_and_one_that_may_not_is_not() 
         await client.create(pod("never", "exit 3", "Never"))
         await client.create(pod("well", "exit 0", "OnFailure"))
 
-        def as_wanted(pods: Mapping[str, UntypedObject]) -> bool:
+        def as_wanted(pods: Mapping[str, Any]) -> bool:
             if len(pods) < 3:
                 return False
             states = {pod.metadata.name: pod.status for pod in pods.values()}

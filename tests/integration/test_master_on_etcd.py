@@ -4,13 +4,14 @@ import asyncio
 import json
 import random
 from collections.abc import AsyncIterator, Iterator
+from typing import Any
 
 import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
 from orchestra.control.controllers.custom_resources.plans import settled
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD, UntypedObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD
 from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
 from orchestra.store.events import EventRecorder
@@ -56,12 +57,12 @@ def pod(name: str) -> core.Pod:
     return made
 
 
-def label(obj: UntypedObject, value: str) -> None:
+def label(obj: Any, value: str) -> None:
     obj.metadata.labels["n"] = value
 
 
 async def test_masters_follow_definitions(objects: ObjectStore) -> None:
-    def establish(live: UntypedObject) -> None:
+    def establish(live: Any) -> None:
         live.status.CopyFrom(settled(live, lambda claim: False, 0).status)
 
     widget, lagging = definition().kind, ObjectStore(objects.store, clock=SystemClock())
@@ -144,7 +145,7 @@ async def test_informers_outlive_a_killed_etcd(
     seen: list[str] = []
     expected: list[str] = []
 
-    def told(old: UntypedObject | None, new: UntypedObject | None) -> None:
+    def told(old: Any | None, new: Any | None) -> None:
         seen.append(new.metadata.resourceVersion if new is not None else "gone")
 
     running = asyncio.create_task(informers.run())
@@ -178,7 +179,7 @@ async def has_seen(informer: Informer, objects: ObjectStore) -> None:
     await informer.wait_revision((await objects.list(POD)).revision, DEADLINE_SECONDS)
 
 
-async def labelled(objects: ObjectStore, value: str) -> UntypedObject:
+async def labelled(objects: ObjectStore, value: str) -> Any:
     """Sets a label, as often as it takes until etcd answers."""
     return await until(
         lambda: objects.mutate(POD, "default", "a", lambda obj: label(obj, value)), retry_on=ApiError

@@ -8,6 +8,7 @@ import shutil
 import signal
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,7 +18,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, free_port
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
-from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE, UntypedObject
+from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
@@ -45,7 +46,7 @@ async def ready(client: Client, app: str, count: int) -> dict[str, tuple[str, st
     """Waits for the ready pods of an app: each one's uid, container and restarts, by name."""
     found: dict[str, tuple[str, str, int]] = {}
 
-    def enough(pods: Mapping[str, UntypedObject]) -> bool:
+    def enough(pods: Mapping[str, Any]) -> bool:
         alive = [
             pod
             for pod in pods.values()

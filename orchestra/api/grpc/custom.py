@@ -16,7 +16,7 @@ from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.custom import Version
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import merge_patch
 from orchestra.objects.syntax.json_values import load_json
@@ -71,14 +71,14 @@ class CustomForm(Form):
         ):
             await self._run(weight(request.patch), check)
 
-    async def taken(self, sent: api.Object) -> UntypedObject:
+    async def taken(self, sent: api.Object) -> ApiObject:
         return await self._run(weight(sent.SerializeToString()), partial(self._stored, sent.custom))
 
     async def _run(self, size: int, step: Callable[[], T]) -> T:
         """Runs a step that applies the schema to so many bytes."""
         return await run(size > LONG_BYTES or self.version.is_slow_to_load, step)
 
-    def _stored(self, given: api.CustomObject) -> UntypedObject:
+    def _stored(self, given: api.CustomObject) -> ApiObject:
         if given.HasField("fields"):
             content = _plain(Value(struct_value=given.fields), [_STRUCT_VALUES_MAX])
         else:
@@ -94,14 +94,15 @@ class CustomForm(Form):
         # Charts often give every object a namespace, and Kubernetes drops it where the kind has none.
         obj.metadata.namespace = self.scope(obj.metadata.namespace)
         clear_zeros(obj.metadata)
-        return self.version.adopt(obj)
+        self.version.adopt(obj)
+        return obj
 
     def _refuse_unknown(self, content: dict[str, Any], name: str) -> None:
         """Prunes `content`. Each unknown field gets a violation of its own, with a suggestion."""
         if unknown := [each for each in self.version.schema.prune(content) if each.reason == UNKNOWN]:
             raise invalid(self.kind.kind, name, [each.violation() for each in unknown])
 
-    async def written(self, obj: UntypedObject) -> bytes:
+    async def written(self, obj: ApiObject) -> bytes:
         # A delete returns the object as it was stored.
         [converted] = await self._objects.converted_after_write([obj], self.version, CALLER.get().warn)
         return await super().written(converted)
@@ -120,7 +121,7 @@ class CustomForm(Form):
             event.forms[key] = wire.entry(self.kind, event.type, shown)
         return [event.forms[key] for event in events]
 
-    def _message(self, obj: UntypedObject) -> api.CustomObject:
+    def _message(self, obj: custom.CustomObject) -> api.CustomObject:
         message = api.CustomObject(api_version=obj.apiVersion, kind=obj.kind, metadata=obj.metadata)
         text = obj.content or b"{}"
         if self._as_struct and _fits_struct(content := large_json.loads(text)):

@@ -25,7 +25,7 @@ from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.envelopes import envelope
-from orchestra.objects.kinds import POD, UntypedObject, wrap
+from orchestra.objects.kinds import POD, ApiObject, wrap
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
@@ -162,7 +162,7 @@ class ObjectsService:
         )
         return await form.written(patched)
 
-    async def _server_apply(self, form: Form, request: api.PatchRequest) -> UntypedObject:
+    async def _server_apply(self, form: Form, request: api.PatchRequest) -> ApiObject:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await form.check_patch(request)

@@ -12,7 +12,14 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
-from orchestra.objects.kinds import DEPLOYMENT, MUTATING_WEBHOOK_CONFIGURATION, NODE, POD, Kind, UntypedObject
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    MUTATING_WEBHOOK_CONFIGURATION,
+    NODE,
+    POD,
+    Kind,
+    ObjectT,
+)
 from orchestra.objects.pods.phases import PHASES
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
@@ -92,7 +99,7 @@ async def _add_counts(figures: Metrics, objects: ObjectStore) -> None:
 async def _add_states(figures: Metrics, informers: Informers, revision: int) -> None:
     """The states of pods, nodes and deployments, from the informers' caches."""
 
-    async def cached(kind: Kind) -> AsyncIterator[UntypedObject]:
+    async def cached(kind: "Kind[ObjectT]") -> "AsyncIterator[ObjectT]":
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:

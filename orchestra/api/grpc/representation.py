@@ -16,8 +16,8 @@ from orchestra.objects.kinds import (
     ROLE,
     RUNTIME_CLASS,
     SERVICE_ACCOUNT,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
     unwrap,
 )
@@ -60,15 +60,16 @@ class Form:
     async def check_patch(self, request: api.PatchRequest) -> None:
         """Checks a patch before the store sees it. Raises: BadRequest, Invalid."""
 
-    async def taken(self, sent: api.Object) -> UntypedObject:
+    async def taken(self, sent: api.Object) -> ApiObject:
         """The object of a request as the store takes it. Raises: BadRequest, Invalid."""
-        return unwrap(sent)
+        obj: ApiObject = unwrap(sent)
+        return obj
 
     async def shown(self, items: Sequence[bytes]) -> Sequence[bytes]:
         """Encoded objects of the store as those of a response."""
         return items
 
-    async def written(self, obj: UntypedObject) -> bytes:
+    async def written(self, obj: ApiObject) -> bytes:
         """The encoded api.Object of what a write has returned."""
         return envelope(self.kind, (await self.shown([public(obj).SerializeToString()]))[0])
 
@@ -77,7 +78,7 @@ class Form:
         return [wire.watch_event(self.kind, event) for event in events]
 
 
-def _planned(request: Any) -> tuple[UntypedObject, ...]:
+def _planned(request: Any) -> tuple[ApiObject, ...]:
     """Returns the objects that a dry run is to count on. Raises: BadRequest, Invalid."""
     envelopes = getattr(request, "planned", ())
     if not envelopes:

@@ -7,16 +7,20 @@ import asyncio
 import json
 import shlex
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.control.controllers.node import webhook_pods
-from orchestra.objects.kinds import API_SERVICE, POD, UntypedObject
+from orchestra.objects.kinds import API_SERVICE, POD
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks import advice, reviews
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
 from orchestra.store.objects.extension_client import RemoteError, Why, failure_of, webhook_server
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import WebhookClientConfig
+    from orchestra.pb import apiregistration
 
 PROBE_SECONDS: Final = 5
 # A failed call of a write counts for this long, unless a later one has worked.
@@ -90,7 +94,9 @@ class ExtensionChecks:
             remedy=advice.conversion_remedy(definition.name, client, error.why),
         )
 
-    async def _probe(self, client: UntypedObject, review: bytes, seconds: float) -> RemoteError | None:
+    async def _probe(
+        self, client: "WebhookClientConfig", review: bytes, seconds: float
+    ) -> RemoteError | None:
         """Returns why a server does not work, None if it does."""
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
@@ -154,7 +160,7 @@ class ExtensionChecks:
         )
 
 
-def _broken(client: UntypedObject, error: RemoteError) -> str:
+def _broken(client: "WebhookClientConfig", error: RemoteError) -> str:
     return f"does not work: {advice.cause(client, error.why)} ({error})"
 
 
@@ -184,7 +190,7 @@ def _some(texts: Sequence[str], between: str) -> str:
     return between.join(texts[:_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _unavailable(service: UntypedObject) -> Iterator[Fault]:
+def _unavailable(service: "apiregistration.APIService") -> Iterator[Fault]:
     spec = service.spec
     name = service.metadata.name
     namespace = shlex.quote(spec.service.namespace)

@@ -10,7 +10,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.paging import ITEM_OVERHEAD_BYTES
 from orchestra.base.errors import BadRequest, Expired, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
-from orchestra.objects.kinds import NAMESPACE, SECRET, Kind, UntypedObject
+from orchestra.objects.kinds import NAMESPACE, SECRET, Kind, ObjectT
 from orchestra.objects.selectors import Selector, parse_label_selector
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
@@ -120,7 +120,7 @@ async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
     return fitting
 
 
-async def shown_if_readable(kind: Kind, obj: UntypedObject) -> UntypedObject:
+async def shown_if_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
     """Returns the object, or only its names and uid to a caller that may not read it."""
     metadata = obj.metadata
     if await CALLER.get().may(Attributes("get", kind.group, kind.plural, metadata.namespace, metadata.name)):
@@ -131,7 +131,7 @@ async def shown_if_readable(kind: Kind, obj: UntypedObject) -> UntypedObject:
     return hidden
 
 
-async def shown_after_delete(kind: Kind, obj: UntypedObject) -> UntypedObject:
+async def shown_after_delete(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
     """Returns what a caller sees of an object that it has deleted. That right does not show a Secret."""
     return await shown_if_readable(kind, obj) if kind is SECRET else obj
 

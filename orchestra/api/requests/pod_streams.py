@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
-from orchestra.objects.kinds import ENDPOINT_SLICE, POD, UntypedObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as agent
@@ -20,6 +20,7 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
     from orchestra.control.agents.session import AgentSession
+    from orchestra.pb import core
 
 PORT_MAX: Final = 65535
 _READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
@@ -163,7 +164,7 @@ async def _opening(request: streams.StreamRequest, others: AsyncIterator[bytes])
 
 async def open_pod_stream(
     hub: "AgentHub",
-    pod: UntypedObject,
+    pod: "core.Pod",
     what: str,
     order: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,
@@ -178,7 +179,7 @@ async def open_pod_stream(
             yield message
 
 
-def session_of_pod(hub: "AgentHub", pod: UntypedObject) -> "AgentSession":
+def session_of_pod(hub: "AgentHub", pod: "core.Pod") -> "AgentSession":
     """Returns the session of a pod's agent. Raises: BadRequest, Unavailable."""
     node = pod.spec.nodeName
     if not node:
@@ -214,14 +215,14 @@ async def open_stream(
         session.outbox.send(agent.MasterMessage(close_stream=agent.CloseStream(id=relay.id)))
 
 
-async def find_pod(objects: ObjectStore, namespace: str, name: str) -> UntypedObject:
+async def find_pod(objects: ObjectStore, namespace: str, name: str) -> "core.Pod":
     """Reads the pod that a request names. Raises: NotFound; BadRequest if it names none."""
     if not name:
         raise BadRequest("the request names no pod", kind="pods")
     return await objects.get(POD, namespace, name)
 
 
-def choose_container(pod: UntypedObject, asked: str) -> str:
+def choose_container(pod: "core.Pod", asked: str) -> str:
     """The container asked for; without a name, the pod's only one.
 
     Raises: BadRequest, which lists the pod's containers.
@@ -246,7 +247,7 @@ def choose_container(pod: UntypedObject, asked: str) -> str:
     )
 
 
-def complete(request: streams.StreamRequest, pod: UntypedObject) -> str:
+def complete(request: streams.StreamRequest, pod: "core.Pod") -> str:
     """Checks the request and fills in the container. Returns what to call the stream in errors.
 
     Raises: BadRequest.

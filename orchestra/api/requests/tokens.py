@@ -5,7 +5,7 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden
 from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
-from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, UntypedObject, kind_of
+from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import authentication, core
@@ -35,12 +35,10 @@ def check_terms(audiences: Sequence[str], seconds: int) -> None:
         raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
 
 
-def check_node_token(
-    node: str, bound: UntypedObject | None, request: authentication.TokenRequestSpec
-) -> None:
+def check_node_token(node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec) -> None:
     """Raises Forbidden unless a node asks for a token that a volume of one of its pods has."""
     audiences = list(request.audiences) or [""]
-    if bound is None or kind_of(bound) is not POD:
+    if not isinstance(bound, POD.message):
         raise Forbidden("node requested token not bound to a pod")
     if not request.boundObjectRef.uid:
         raise Forbidden("node requested token with a pod binding without a uid")
@@ -76,12 +74,12 @@ async def reviewed_request(
 
 def signed_token(
     gate: Gate,
-    account: UntypedObject,
+    account: core.ServiceAccount,
     audiences: Sequence[str],
     seconds: int,
     *,
-    bound: UntypedObject | None = None,
-    node: UntypedObject | None = None,
+    bound: ApiObject | None = None,
+    node: core.Node | None = None,
     holder: str = "",
 ) -> tuple[str, Claims]:
     """Returns a new token of an account, and what it says. The master's keys have to be ready.
@@ -101,7 +99,7 @@ def signed_token(
         kind = kind_of(bound)
         name = bound.metadata.name
         uid = bound.metadata.uid
-        if kind is POD:
+        if isinstance(bound, POD.message):
             node_uid = "" if node is None else node.metadata.uid
             claims = claims._replace(pod=name, pod_uid=uid, node=bound.spec.nodeName, node_uid=node_uid)
         elif kind is SECRET:

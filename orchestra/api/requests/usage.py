@@ -14,7 +14,7 @@ from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages
 from orchestra.api.requests.pod_streams import session_of
 from orchestra.base.errors import Unavailable
 from orchestra.base.steps import batches
-from orchestra.objects.kinds import NODE, POD, Kind, UntypedObject
+from orchestra.objects.kinds import NODE, POD, Kind, ObjectT
 from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
@@ -139,7 +139,7 @@ class Usage:
         return page.items, page.continue_
 
 
-async def _decoded(kind: Kind, items: Sequence[bytes]) -> AsyncIterator[UntypedObject]:
+async def _decoded(kind: Kind[ObjectT], items: Sequence[bytes]) -> AsyncIterator[ObjectT]:
     for encoded in items:
         yield kind.message.FromString(encoded)
         await yield_if_due(for_response=True)

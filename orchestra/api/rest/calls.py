@@ -22,7 +22,7 @@ from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 from orchestra.base.offloading import weight
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.security.access.calls import CALLER
@@ -246,7 +246,7 @@ class Call:
         is_long = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
         return await compute_in_thread_if(is_long or weight(body) > SMALL_BYTES, step, "decoding")
 
-    async def read_object(self, options: str = "CreateOptions") -> UntypedObject:
+    async def read_object(self, options: str = "CreateOptions") -> Any:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.
 
         `options` is Kubernetes' name for the request's parameters. Raises: ApiError.
@@ -269,7 +269,7 @@ class Call:
             raise invalid_options(options, "fieldValidation", why, "FieldValueNotSupported")
         return validation
 
-    def place(self, obj: UntypedObject) -> None:
+    def place(self, obj: ApiObject) -> None:
         """Gives an object of the body the path's namespace. Raises: BadRequest if it names another object."""
         metadata = obj.metadata
         target = self.target

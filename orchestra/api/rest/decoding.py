@@ -1,6 +1,6 @@
 """Turns the body of a request into an object, from JSON, YAML or Kubernetes' protobuf. Pure."""
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -12,12 +12,14 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import count_values, from_wire
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.generic.strict import wrong_kind
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
 from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
+
+if TYPE_CHECKING:
+    from orchestra.pb import custom
 
 _REMARKS_MAX: Final = 100
 _BODY: Final = "the request's body"
@@ -80,7 +82,7 @@ def _remarks(word: str, paths: list[TreePath]) -> list[_Remark]:
 
 def decode_object(
     media: str, body: bytes, type_: Type, values_max: int = Strategy.values_max, form: Any = None
-) -> tuple[UntypedObject, list[str]]:
+) -> tuple[Any, list[str]]:
     """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest.
 
     form: the version of a custom object, which prunes it.
@@ -116,7 +118,7 @@ def _check_values(type_: Type, encoded: bytes, values_max: int) -> None:
         raise too_many_values(_BODY, values_max)
 
 
-def _pruned(form: Any, obj: UntypedObject, type_: Type) -> list[TreePath]:
+def _pruned(form: Any, obj: "custom.CustomObject", type_: Type) -> list[TreePath]:
     """Makes a custom object one of its version. Returns the paths of its unknown fields."""
     sent = obj.content
     problems = form.settle(form.adopt(obj))
@@ -156,7 +158,7 @@ def _place(tree: Any, path: TreePath) -> list[int]:
     return place
 
 
-def _from_tree(tree: Any, type_: Type) -> tuple[UntypedObject, list[TreePath]]:
+def _from_tree(tree: Any, type_: Type) -> tuple[Any, list[TreePath]]:
     if not isinstance(tree, dict):
         raise unhandled(type_, "the body is no object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
@@ -171,7 +173,7 @@ def _from_tree(tree: Any, type_: Type) -> tuple[UntypedObject, list[TreePath]]:
     return decoded.message, [each.path for each in unknown[:_REMARKS_MAX]]
 
 
-def _from_protobuf(body: bytes, type_: Type, values_max: int) -> UntypedObject:
+def _from_protobuf(body: bytes, type_: Type, values_max: int) -> Any:
     if not body.startswith(MAGIC):
         raise unhandled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:

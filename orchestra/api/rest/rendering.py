@@ -19,7 +19,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import LONG_BYTES, weight
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import cells, column_definitions
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
@@ -115,7 +115,7 @@ class Showing:
             body = formats.one(self.form, self.type, self.converted(encoded))
         return HttpResponse(status, (("content-type", self.form.media),), body)
 
-    async def written(self, obj: UntypedObject, status: int = 200) -> HttpResponse:
+    async def written(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
         return await self.one(public(obj).SerializeToString(), status)
 

@@ -10,7 +10,6 @@ from orchestra.api.rest.calls import Call, Handler, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.writing import is_dry_run
 from orchestra.base.errors import BadRequest, Forbidden, Unauthorized, Violation, invalid
-from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import authentication, authorization
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -49,7 +48,7 @@ def _about_itself(call: Call, asked: Attributes) -> Sequence[Attributes]:
     return () if AUTHENTICATED in CALLER.get().user.groups else (asked,)
 
 
-async def _question(call: Call) -> UntypedObject:
+async def _question(call: Call) -> Any:
     """Reads a review, without any answer that the client has put into it. Raises: ApiError."""
     is_dry_run(call.query.all("dryRun"), "CreateOptions")
     review = await call.read_object()
@@ -64,7 +63,7 @@ class _Reviews:
 
     async def token(self, call: Call) -> HttpResponse:
         """Says whose a token is. A wrong token is an answer, and no failure."""
-        review = await _question(call)
+        review: authentication.TokenReview = await _question(call)
         spec = review.spec
         status = review.status
         if not spec.token:
@@ -83,7 +82,7 @@ class _Reviews:
 
     async def own_user(self, call: Call) -> HttpResponse:
         """Says who the caller is."""
-        review = await _question(call)
+        review: authentication.SelfSubjectReview = await _question(call)
         review.metadata.Clear()
         review.metadata.creationTimestamp.seconds = self._gate.records.now_seconds()
         _describe(review.status.userInfo, CALLER.get().user)
@@ -110,7 +109,7 @@ class _Reviews:
 
     async def own_rules(self, call: Call) -> HttpResponse:
         """Lists what the caller's roles allow in a namespace."""
-        review = await _question(call)
+        review: authorization.SelfSubjectRulesReview = await _question(call)
         if not review.spec.namespace:
             raise BadRequest("no namespace on request")
         status = review.status
@@ -138,7 +137,9 @@ def _describe(info: authentication.UserInfo, user: User) -> None:
         info.extra[key].items.append(value)
 
 
-def _attributes(spec: UntypedObject) -> Attributes:
+def _attributes(
+    spec: authorization.SubjectAccessReviewSpec | authorization.SelfSubjectAccessReviewSpec,
+) -> Attributes:
     if spec.HasField("nonResourceAttributes"):
         # An empty path would be taken for a resource.
         return Attributes(spec.nonResourceAttributes.verb, path=spec.nonResourceAttributes.path or "/")
@@ -153,7 +154,7 @@ def _attributes(spec: UntypedObject) -> Attributes:
     )
 
 
-def _mistakes(review: UntypedObject, kind: str) -> Iterator[Violation]:
+def _mistakes(review: Any, kind: str) -> Iterator[Violation]:
     """Finds what is wrong with an access review, in Kubernetes' words."""
     spec = review.spec
     metadata = review.metadata

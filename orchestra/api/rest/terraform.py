@@ -9,7 +9,7 @@ the hidden ones. Argo CD, Flux and kubectl compare only what a manifest sets, an
 
 from typing import Final
 
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind
 
 # The provider's User-Agent is "HashiCorp/1.0 Terraform/VERSION", also under OpenTofu. Its first word is the
 # field manager of the provider's writes.
@@ -59,7 +59,7 @@ def as_seen_by(user_agent: str, kind: Kind, encoded: bytes) -> bytes:
         return encoded
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
-    obj: UntypedObject = kind.message.FromString(encoded)
+    obj: ApiObject = kind.message.FromString(encoded)
     for key in hidden_from(_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     shown: bytes = obj.SerializeToString()

@@ -4,7 +4,7 @@ Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
 
 import contextlib
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.web import HttpResponse, json_reply
 from orchestra.api.requests.tokens import (
@@ -19,7 +19,7 @@ from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.writing import is_dry_run, write_options
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
-from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, UntypedObject
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
 from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
@@ -27,6 +27,9 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import ISSUER_PATHS, KEY_SET_PATH
 from orchestra.security.pki.service_account_tokens import issuer_configuration, key_set
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 _CACHING: Final = ("cache-control", "public, max-age=3600")
 
@@ -58,7 +61,7 @@ class _Tokens:
         """Answers a TokenRequest. A dry run gets no token."""
         target = call.target
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
-        request = await call.read_object()
+        request: authentication.TokenRequest = await call.read_object()
         if not request.spec.HasField("expirationSeconds"):
             request.spec.expirationSeconds = TOKEN_SECONDS
         how = write_options(call, "CreateOptions")
@@ -81,7 +84,7 @@ class _Tokens:
         # A token that a node has asked for ends when that node is revoked.
         holder = caller.credential if caller.user.node else ""
         node = None
-        if bound is not None and spec.boundObjectRef.kind == POD.kind and bound.spec.nodeName:
+        if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
         await self._gate.keys.ready()
@@ -98,8 +101,8 @@ class _Tokens:
         return call.reply(request, 201)
 
     async def _bound(
-        self, reference: authentication.BoundObjectReference, account: UntypedObject
-    ) -> UntypedObject:
+        self, reference: authentication.BoundObjectReference, account: "core.ServiceAccount"
+    ) -> ApiObject:
         """Finds the object with which a token is to end. Raises: BadRequest, NotFound, Conflict."""
         group, _, version = reference.apiVersion.rpartition("/")
         kind = next((each for each in BOUND_KINDS if each.kind == reference.kind and not group), None)

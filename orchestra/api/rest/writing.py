@@ -6,7 +6,7 @@ delete.
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.aio.time_slicing import yield_if_due
@@ -19,13 +19,16 @@ from orchestra.api.rest.rendering import Showing, small_table
 from orchestra.api.rest.status import invalid_options, success
 from orchestra.api.rest.terraform import hidden_annotations
 from orchestra.base.errors import BadRequest, Violation, invalid
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.scaling import scale_of
+
+if TYPE_CHECKING:
+    from orchestra.pb import autoscaling, core, policy
 
 APPLY: Final = "application/apply-patch+yaml"
 PATCH_TYPES: Final = {
@@ -88,7 +91,7 @@ class Writing:
         obj, is_new = await self._patched(call)
         return await showing.written(obj, 201 if is_new else 200)
 
-    async def _patched(self, call: Call) -> tuple[UntypedObject, bool]:
+    async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
         target = call.target
         query = call.query
         media = call.media_type
@@ -179,7 +182,7 @@ class Writing:
         for first in range(0, len(items), _SHOWN_AT_ONCE):
             await yield_if_due(for_response=True)
             part = slice(first, first + _SHOWN_AT_ONCE)
-            shown: Sequence[UntypedObject] = [kind.message.FromString(each) for each in items[part]]
+            shown: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if showing.version:
                 shown = await self._objects.converted_after_write(shown, call.resource, call.warn)
             items[part] = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
@@ -205,7 +208,7 @@ class Writing:
         form = call.format()
         how = write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
-        scale = await call.read_object("UpdateOptions")
+        scale: autoscaling.Scale = await call.read_object("UpdateOptions")
         call.place(scale)
         scale = await self._objects.update_scale(call.resource.stored, scale, dry_run=dry_run, how=how)
         return call.reply(scale, form=form)
@@ -220,7 +223,7 @@ class Writing:
         form = call.format()
         how = write_options(call, "CreateOptions")
         target = call.target
-        eviction = await call.read_object()
+        eviction: policy.Eviction = await call.read_object()
         call.place(eviction)
         options = eviction.deleteOptions
         options.dryRun.extend(() if options.dryRun else call.query.all("dryRun"))
@@ -233,7 +236,7 @@ class Writing:
         form = call.format()
         how = write_options(call, "CreateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
-        binding = await call.read_object()
+        binding: core.Binding = await call.read_object()
         call.place(binding)
         metadata = binding.metadata
         node = binding.target

@@ -1,7 +1,7 @@
 """Finds the pod and the container that `POD` or `TYPE/NAME` names, for logs, exec, attach, cp and others."""
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError, Reported
 from orchestra.cli.errors import sentences
@@ -16,8 +16,8 @@ from orchestra.objects.kinds import (
     POD,
     SERVICE,
     STATEFUL_SET,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
 )
 from orchestra.objects.strategies.strategy import strategy_of
@@ -30,14 +30,14 @@ if TYPE_CHECKING:
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
-async def selected_pods(client: "Client", obj: UntypedObject) -> list[core.Pod]:
+async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """The pods that a workload or a service selects, ready ones first."""
     if strategy_of(kind_of(obj)).pod_selector(obj) is None:
         raise OrchestraError(f"{object_name(obj)} has no pods: name a pod, a workload or a service")
     return await pods_of(client, obj)
 
 
-async def object_named(session: Session, word: str, namespace: str = "") -> tuple[Kind, UntypedObject]:
+async def object_named(session: Session, word: str, namespace: str = "") -> tuple[Kind, ApiObject]:
     """Gets the object that `POD` or `TYPE/NAME` names, in the session's namespace unless another is given.
 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
@@ -58,21 +58,21 @@ async def object_named(session: Session, word: str, namespace: str = "") -> tupl
         raise
 
 
-async def pod_named(session: Session, word: str) -> tuple[core.Pod, UntypedObject]:
+async def pod_named(session: Session, word: str) -> tuple[core.Pod, ApiObject]:
     """The pod, and the object that `word` names: the same pod, or a workload or service that selects it.
 
     Raises: UsageError, ApiError; OrchestraError if it selects no pods.
     """
     kind, obj = await object_named(session, word)
     if kind is POD:
-        return obj, obj
+        return cast("core.Pod", obj), obj
     pods = await selected_pods(session.client, obj)
     if not pods:
         raise await no_pods(session.client, obj, word)
     return pods[0], obj
 
 
-async def no_pods(client: "Client", obj: UntypedObject, word: str) -> OrchestraError:
+async def no_pods(client: "Client", obj: ApiObject, word: str) -> OrchestraError:
     """Returns the error for a workload or a Service without pods, which says so if they sleep."""
     kind = kind_of(obj)
     none = f"no pods found for {word}"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from orchestra.client.custom_forms import manifest_of
 from orchestra.objects.codec.content import encoded_content
 from orchestra.objects.custom.columns import Column, Columns, text_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.pb import custom
@@ -33,7 +33,7 @@ class CustomPrinter(Strategy[ParsedObject]):
         self._shown = [at for at, each in enumerate(self._table.definitions) if wide or not each["priority"]]
         self.columns = tuple(str(self._table.definitions[at]["name"]).upper() for at in self._shown)
 
-    def row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def row(self, obj: ParsedObject, now_ns: int) -> list[str]:
         kind = obj.custom_kind
         content = encoded_content(obj.content)
         stored = custom.CustomObject(
@@ -42,7 +42,7 @@ class CustomPrinter(Strategy[ParsedObject]):
         cells = self._table.cells(stored, now_ns)
         return [text_of(cells[at]) for at in self._shown]
 
-    def describe(self, out: "Description", obj: UntypedObject, related: Sequence[UntypedObject]) -> None:
+    def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:
         out.field("Name", obj.metadata.name)
         out.field("Namespace", obj.metadata.namespace)
         out.labels("Labels", obj.metadata.labels)

@@ -4,13 +4,13 @@ from collections.abc import Sequence
 
 from orchestra.cli.printing.tables import printer_of
 from orchestra.cli.printing.tabs import align, printable
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.printers.description import Description
 from orchestra.pb import core
 
 
 def describe(
-    obj: UntypedObject, related: Sequence[UntypedObject], events: Sequence[core.Event] | None, now_ns: int
+    obj: ApiObject, related: Sequence[ApiObject], events: Sequence[core.Event] | None, now_ns: int
 ) -> str:
     """Returns the description of an object.
 

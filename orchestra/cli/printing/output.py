@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, TextIO
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.sink import Sink, put
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 
 _FORMS = (
     "custom-columns",
@@ -37,7 +37,7 @@ class Output(NamedTuple):
         """Whether the format is a table."""
         return self.form in ("", "wide")
 
-    def write(self, out: TextIO, objects: Sequence[UntypedObject], *, as_list: bool) -> None:
+    def write(self, out: TextIO, objects: Sequence[ApiObject], *, as_list: bool) -> None:
         """Prints `text`. A Go template can give any bytes, such as those of a Secret."""
         text = self.text(objects, as_list=as_list)
         if self.form == "go-template":
@@ -45,7 +45,7 @@ class Output(NamedTuple):
         else:
             put(out, text)
 
-    def text(self, objects: Sequence[UntypedObject], *, as_list: bool) -> str:
+    def text(self, objects: Sequence[ApiObject], *, as_list: bool) -> str:
         """Returns the objects in the format. With `as_list`, even a single one becomes a `kind: List`."""
         if self.form == "name":
             return "".join(object_name(obj) + "\n" for obj in objects)

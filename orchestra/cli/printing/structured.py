@@ -6,12 +6,12 @@ from typing import Any
 
 from orchestra.client.custom_forms import manifest_of
 from orchestra.objects.codec import to_manifest
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 
-def manifest(obj: UntypedObject, *, managed_fields: bool = False) -> dict[str, Any]:
+def manifest(obj: ApiObject, *, managed_fields: bool = False) -> dict[str, Any]:
     """Returns the object as a manifest. It has metadata.managedFields only if `managed_fields` is set."""
     data = manifest_of(obj) if isinstance(obj, ParsedObject) else to_manifest(obj)
     if not managed_fields:

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple, cast
 
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.printing.words import qualified
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 
@@ -62,7 +62,7 @@ class TablePrinter:
         names += [label.rsplit("/", 1)[-1].upper() for label in options.label_columns]
         return [*names, "LABELS"] if options.show_labels else names
 
-    def _row(self, obj: UntypedObject, now_ns: int) -> list[str]:
+    def _row(self, obj: ApiObject, now_ns: int) -> list[str]:
         options = self._options
         cells = self._strategy.row(obj, now_ns)
         if options.with_kind and "NAME" in self._strategy.columns:
@@ -77,7 +77,7 @@ class TablePrinter:
             cells.append(labels_text(obj.metadata.labels))
         return cells
 
-    def text(self, objects: Iterable[UntypedObject], now_ns: int, *, first: Sequence[str] = ()) -> str:
+    def text(self, objects: Iterable[ApiObject], now_ns: int, *, first: Sequence[str] = ()) -> str:
         """The rows of the objects, with the header if it has not been printed.
 
         first: the first cells of each row (the EVENT column of a watch).

@@ -1,6 +1,6 @@
 """Names of objects and kinds, as kubectl prints them."""
 
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
 
 
 def typed_name(kind: Kind, name: str) -> str:
@@ -13,6 +13,6 @@ def qualified(kind: Kind) -> str:
     return f"{kind.singular}.{kind.group}" if kind.group else kind.singular
 
 
-def object_name(obj: UntypedObject) -> str:
+def object_name(obj: ApiObject) -> str:
     """Returns an object's name with its kind, such as `deployment.apps/web`."""
     return typed_name(kind_of(obj), obj.metadata.name)

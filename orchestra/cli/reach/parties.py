@@ -14,7 +14,7 @@ from orchestra.objects.kinds import (
     NODE,
     POD,
     SERVICE,
-    UntypedObject,
+    ApiObject,
     kind_named,
     kind_of,
     name_of,
@@ -115,7 +115,7 @@ async def party_of(reading: Reading, word: str, *, is_source: bool) -> Party:
         namespace = ""
         rest = word
     try:
-        kind, obj = await object_named(reading.session, rest, namespace)
+        _, obj = await object_named(reading.session, rest, namespace)
     except NotFound:
         if "." not in word or "/" in word:
             raise
@@ -123,20 +123,20 @@ async def party_of(reading: Reading, word: str, *, is_source: bool) -> Party:
             f'there is no pod "{word}", and host names are not looked up: write an IP address, or '
             "[NAMESPACE/]svc/NAME for a service"
         ) from None
-    if kind is NODE:
+    if isinstance(obj, NODE.message):
         return Party([machine_end(obj)], is_node=True)
-    if kind is SERVICE and not is_source:
+    if isinstance(obj, SERVICE.message) and not is_source:
         return Party(service=obj)
-    if kind is POD and obj.status.phase in FINISHED:
+    if isinstance(obj, core.Pod) and obj.status.phase in FINISHED:
         raise OrchestraError(f"pod {name_of(obj)} has ended, and has no connections")
-    pods = [obj] if kind is POD else await _pods_of(reading, obj, word)
+    pods = [obj] if isinstance(obj, core.Pod) else await _pods_of(reading, obj, word)
     return Party([_end_of(reading, pod, is_source=is_source) for pod in pods])
 
 
-async def _pods_of(reading: Reading, obj: UntypedObject, word: str) -> list[core.Pod]:
+async def _pods_of(reading: Reading, obj: ApiObject, word: str) -> list[core.Pod]:
     """Returns the live pods of a workload or a Service, or else one that is made of its template."""
     strategy = strategy_of(kind_of(obj))
-    if kind_of(obj) is CRON_JOB:
+    if isinstance(obj, CRON_JOB.message):
         template = obj.spec.jobTemplate.spec.template
     elif pods := [
         each for each in await selected_pods(reading.session.client, obj) if each.status.phase not in FINISHED

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import Any
 
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, Kind, UntypedObject
+from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, Kind, ObjectT
 from orchestra.objects.network.cluster_ips import API_SERVICE
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.objects.traffic.api_access import ApiServer, api_servers
@@ -26,7 +27,7 @@ class Reading:
         self.hidden_labels: set[str] = set()
         # Sentences that qualify the answer, each once.
         self.notes: dict[str, None] = {}
-        self._lists: dict[Kind, list[UntypedObject]] = {}
+        self._lists: dict[Kind, list[Any]] = {}
 
     def note(self, sentence: str) -> None:
         """Adds a sentence to the answer."""
@@ -42,7 +43,7 @@ class Reading:
         with suppress(Forbidden, NotFound):
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *API_SERVICE))
 
-    async def everywhere(self, kind: Kind) -> list[UntypedObject]:
+    async def everywhere(self, kind: Kind[ObjectT]) -> list[ObjectT]:
         """Returns the objects of all namespaces, or else those of the user's own."""
         if kind not in self._lists:
             try:

@@ -12,7 +12,7 @@ from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespac
 from orchestra.cli.resources.finding import filenames
 from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector
 
 SERVER_SIDE: Final = Flag(
@@ -65,7 +65,7 @@ class Applier:
             selector = parse_label_selector(options.selector)
             self.objects = [obj for obj in self.objects if selector.matches(obj.metadata.labels)]
 
-    async def apply(self, obj: UntypedObject, *, dry_run: bool) -> tuple[UntypedObject, str]:
+    async def apply(self, obj: ApiObject, *, dry_run: bool) -> tuple[ApiObject, str]:
         """Applies one of the objects. Returns the result, and the word that says what happened.
 
         Raises: ApiError, and Reported for the mistakes in a custom object.
@@ -79,7 +79,7 @@ class Applier:
             self._planned.add(result)
         return result, outcome
 
-    async def _send(self, obj: UntypedObject, dry_run: bool) -> tuple[UntypedObject, str]:
+    async def _send(self, obj: ApiObject, dry_run: bool) -> tuple[ApiObject, str]:
         client = self._session.client
         options = self._session.options
         planned = self._planned.needed_by(obj)

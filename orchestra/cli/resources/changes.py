@@ -4,7 +4,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.printing.output import Output, output_of
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 
 _FORMS = (
     "json",
@@ -30,7 +30,7 @@ class Changes:
             managed_fields=getattr(options, "show_managed_fields", False),
             allowed=_FORMS,
         )
-        self._objects: list[UntypedObject] = []
+        self._objects: list[ApiObject] = []
         if self._dry_run not in ("none", "client", "server"):
             raise UsageError(
                 f'invalid dry-run value ({self._dry_run}): must be "none", "server", or "client"'
@@ -46,7 +46,7 @@ class Changes:
         """--dry-run=server: the server validates the change and does not store it."""
         return self._dry_run == "server"
 
-    async def create(self, obj: UntypedObject) -> None:
+    async def create(self, obj: ApiObject) -> None:
         """Creates an object that was made from flags, and prints the change.
 
         With --dry-run=client only prints.
@@ -58,7 +58,7 @@ class Changes:
             obj = await self._session.client.create(obj, dry_run=self.server_only)
         self.report(obj, "created")
 
-    def report(self, obj: UntypedObject, what: str) -> None:
+    def report(self, obj: ApiObject, what: str) -> None:
         """Prints one change, such as (object, "scaled")."""
         if self._output.form == "name":
             self._session.say(object_name(obj))

@@ -1,7 +1,7 @@
 """Gives the custom objects of manifests their kinds, from definitions beside them or from the master."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.errors import NotSupported
 from orchestra.cli.resources.arguments import aggregated_versions, only_kubectl
@@ -9,18 +9,21 @@ from orchestra.cli.resources.files import Loaded, load
 from orchestra.cli.session import Session
 from orchestra.objects.codec import decode
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, Kind, kind_of
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.manifests import ManifestObject
 from orchestra.objects.network import gateways
 from orchestra.pb import api_v1_custom_pb2 as api
 from orchestra.pb import meta
 
+if TYPE_CHECKING:
+    from orchestra.pb import apiextensions
+
 
 class DefinedKind(CustomKind):
     """A version of a kind as a definition among the manifests has it. The master may not know it yet."""
 
-    def __init__(self, definition: UntypedObject, version: Any) -> None:
+    def __init__(self, definition: "apiextensions.CustomResourceDefinition", version: Any) -> None:
         spec = definition.spec
         names = definition.spec.names
         super().__init__(
@@ -61,7 +64,7 @@ def defined_kinds(loaded: Loaded) -> list[CustomKind]:
     """The served versions of the definitions among the manifests."""
     return [
         DefinedKind(obj, version)
-        for obj in loaded.objects
+        for obj in cast("list[Any]", loaded.objects)
         if not isinstance(obj, dict) and kind_of(obj) is CUSTOM_RESOURCE_DEFINITION
         for version in obj.spec.versions
         if version.served

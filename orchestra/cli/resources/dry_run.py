@@ -4,9 +4,15 @@ The master stores nothing of a dry run, so it would refuse a pod whose namespace
 same file. `apply`, `create` and `diff` therefore send such objects along with the ones that need them.
 """
 
+from typing import TYPE_CHECKING, cast
+
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RoleBindingLike
+    from orchestra.pb import core
 
 _ROLES = (kinds.ROLE, kinds.CLUSTER_ROLE)
 _LOOKED_UP = (kinds.NAMESPACE, kinds.SERVICE_ACCOUNT, kinds.PRIORITY_CLASS, kinds.RUNTIME_CLASS, *_ROLES)
@@ -18,9 +24,9 @@ class PlannedObjects:
     """The results of the dry runs so far, of the kinds that admission looks up by name."""
 
     def __init__(self) -> None:
-        self._by_name: dict[tuple[Kind, str, str], UntypedObject] = {}
+        self._by_name: dict[tuple[Kind, str, str], ApiObject] = {}
 
-    def add(self, result: UntypedObject) -> None:
+    def add(self, result: ApiObject) -> None:
         """Remembers what the master has answered to a dry run, unless the object exists already."""
         kind = kind_of(result)
         if kind in _LOOKED_UP and not result.metadata.resourceVersion:
@@ -31,12 +37,12 @@ class PlannedObjects:
             if short.ByteSize() <= _SENT_BYTES_MAX:
                 self._by_name[kind, result.metadata.namespace, result.metadata.name] = short
 
-    def needed_by(self, obj: UntypedObject) -> list[UntypedObject]:
+    def needed_by(self, obj: ApiObject) -> list[ApiObject]:
         """Returns the remembered objects that the admission of `obj` looks up."""
         namespace = obj.metadata.namespace
         wanted: list[tuple[kinds.Kind, str, str]] = [(kinds.NAMESPACE, "", namespace)]
         if kind_of(obj) is kinds.POD:
-            spec = obj.spec
+            spec = cast("core.Pod", obj).spec
             wanted += [
                 (
                     kinds.SERVICE_ACCOUNT,
@@ -47,8 +53,9 @@ class PlannedObjects:
                 (kinds.RUNTIME_CLASS, "", spec.runtimeClassName),
             ]
         elif kind_of(obj) in (kinds.ROLE_BINDING, kinds.CLUSTER_ROLE_BINDING):
-            if obj.roleRef.kind == kinds.ROLE.kind:
-                wanted.append((kinds.ROLE, namespace, obj.roleRef.name))
+            reference = cast("RoleBindingLike", obj).roleRef
+            if reference.kind == kinds.ROLE.kind:
+                wanted.append((kinds.ROLE, namespace, reference.name))
             else:
-                wanted.append((kinds.CLUSTER_ROLE, "", obj.roleRef.name))
+                wanted.append((kinds.CLUSTER_ROLE, "", reference.name))
         return [self._by_name[key] for key in wanted if key in self._by_name]

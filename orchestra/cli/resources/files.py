@@ -7,7 +7,7 @@ from pathlib import Path
 
 from orchestra.base.errors import Reported, UsageError
 from orchestra.base.records import dataclass
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, UntypedObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
 from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_documents
 
 _STRICT = ("strict", "true")
@@ -22,7 +22,7 @@ _READ_BYTES_MAX = BYTES_MAX + 1
 class Loaded:
     """The objects of all files, and a line for each mistake and each warning."""
 
-    objects: list[UntypedObject]
+    objects: list[ApiObject]
     problems: list[str]
     warnings: list[str]
     # Each object as it is written, by the object's id().
@@ -124,7 +124,7 @@ def load(
     return loaded
 
 
-def set_namespaces(objects: Sequence[UntypedObject], namespace: str, given: bool) -> None:
+def set_namespaces(objects: Sequence[ApiObject], namespace: str, given: bool) -> None:
     """Sets the request's namespace on objects without one, and drops that of cluster-scoped objects.
 
     given: the namespace comes from -n. Raises: Reported if an object then has another namespace.
@@ -145,11 +145,11 @@ def set_namespaces(objects: Sequence[UntypedObject], namespace: str, given: bool
         raise Reported(wrong)
 
 
-def namespaces_first(objects: Sequence[UntypedObject]) -> list[UntypedObject]:
+def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
     """Namespaces first, then the definitions of custom objects among them, and the rest in its order."""
     used = {kind_of(obj).resource for obj in objects if not kind_of(obj).is_built_in}
 
-    def is_used(obj: UntypedObject) -> bool:
+    def is_used(obj: ApiObject) -> bool:
         return kind_of(obj) is CUSTOM_RESOURCE_DEFINITION and obj.metadata.name in used
 
     return sorted(objects, key=lambda obj: (kind_of(obj) is not NAMESPACE, not is_used(obj)))

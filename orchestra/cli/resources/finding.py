@@ -1,21 +1,22 @@
 """Gets the objects that a line names by arguments, selectors or manifests. Most verbs start with it."""
 
 from collections.abc import Sequence
+from typing import Generic
 
 from orchestra.base.errors import Forbidden, InternalError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.errors import sentences
 from orchestra.cli.resources.arguments import Selection, select_built_in, select_served
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, ApiObject, Kind, ObjectT, ObjectT_co, kind_of
 
 
-class Found:
+class Found(Generic[ObjectT_co]):
     """The objects found, and the failures: objects that do not exist, and manifests that name none.
 
     as_list: the request was for several objects, even if there is only one.
     """
 
-    def __init__(self, objects: Sequence[UntypedObject] = (), *, as_list: bool = False) -> None:
+    def __init__(self, objects: Sequence[ObjectT_co] = (), *, as_list: bool = False) -> None:
         self.objects = [*objects]
         self.failures: list[OrchestraError] = []
         self.as_list = as_list
@@ -49,7 +50,7 @@ async def get_all(
     With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name.
     """
 
-    async def one(kind: Kind, namespace: str, name: str) -> UntypedObject | NotFound:
+    async def one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
         try:
             return await session.client.get(kind, scope(kind, namespace), name)
         except NotFound as error:
@@ -63,7 +64,10 @@ async def get_all(
 
     found = Found(as_list=len(targets) != 1)
     for answer in await session.gather(one(*target) for target in targets):
-        (found.failures if isinstance(answer, NotFound) else found.objects).append(answer)
+        if isinstance(answer, NotFound):
+            found.failures.append(answer)
+        else:
+            found.objects.append(answer)
     return found
 
 
@@ -72,7 +76,7 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
     labels = getattr(session.options, "selector", "")
     fields = getattr(session.options, "field_selector", "")
 
-    async def items(kind: Kind) -> Sequence[UntypedObject]:
+    async def items(kind: Kind) -> Sequence[ApiObject]:
         try:
             return (
                 await session.client.list(kind, scope(kind, namespace), labels=labels, fields=fields)
@@ -138,7 +142,7 @@ async def find(
     return await list_all(session, selection.kinds, session.namespace)
 
 
-def target_of(obj: UntypedObject) -> tuple[Kind, str, str]:
+def target_of(obj: ObjectT) -> tuple[Kind[ObjectT], str, str]:
     """An object's kind, namespace and name."""
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 

@@ -10,7 +10,7 @@ from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import target_of
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import BY_PLURAL, NAMESPACE, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import BY_PLURAL, NAMESPACE, ApiObject, Kind, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 
 FLAGS: Final = (
@@ -54,9 +54,7 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
     return kinds or [kind for kind in usual if kind.namespaced or not session.settings.namespace_given]
 
 
-async def prune(
-    session: Session, changes: Changes, kinds: Sequence[Kind], kept: Sequence[UntypedObject]
-) -> None:
+async def prune(session: Session, changes: Changes, kinds: Sequence[Kind], kept: Sequence[ApiObject]) -> None:
     """Deletes the other applied objects of the kinds, in the namespaces of `kept`."""
     places = {_place(obj) for obj in kept}
     namespaces = sorted({obj.metadata.namespace for obj in kept if kind_of(obj).namespaced})
@@ -77,6 +75,6 @@ async def prune(
                 changes.report(obj, "pruned")
 
 
-def _place(obj: UntypedObject) -> tuple[str, str, str]:
+def _place(obj: ApiObject) -> tuple[str, str, str]:
     kind = kind_of(obj)
     return kind.resource, obj.metadata.namespace * kind.namespaced, obj.metadata.name

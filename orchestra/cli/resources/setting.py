@@ -21,7 +21,7 @@ from orchestra.cli.resources.finding import Found, find, target_of
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.patches.diff import three_way
 from orchestra.pb import core
 
@@ -44,7 +44,7 @@ CONTAINERS = Flag("containers", "The name of the containers to change; * matches
 TARGETS = "(-f FILE | TYPE NAME | TYPE/NAME)"
 
 
-def pod_spec_of(obj: UntypedObject) -> core.PodSpec:
+def pod_spec_of(obj: ApiObject) -> core.PodSpec:
     """The spec of a pod or of an object's pod template. Raises: OrchestraError."""
     holder = obj if isinstance(obj, core.Pod) else template_of(obj)
     if holder is None:
@@ -52,7 +52,7 @@ def pod_spec_of(obj: UntypedObject) -> core.PodSpec:
     return holder.spec
 
 
-def containers_of(obj: UntypedObject, pattern: str) -> list[core.Container]:
+def containers_of(obj: ApiObject, pattern: str) -> list[core.Container]:
     """The containers and init containers whose names match. Raises: OrchestraError if none does."""
     spec = pod_spec_of(obj)
     every = [*spec.initContainers, *spec.containers]
@@ -87,7 +87,7 @@ async def targets(session: Session, words: Sequence[str]) -> Found:
 
 
 async def change_all(
-    session: Session, words: Sequence[str], change: Callable[[UntypedObject], None], done: str
+    session: Session, words: Sequence[str], change: Callable[[ApiObject], None], done: str
 ) -> int:
     """Changes each named object wholly or not at all. One's failure does not stop the others."""
     found = await targets(session, words)
@@ -107,7 +107,7 @@ async def change_all(
 
 
 async def _change(
-    session: Session, changes: Changes, obj: UntypedObject, change: Callable[[UntypedObject], None], done: str
+    session: Session, changes: Changes, obj: ApiObject, change: Callable[[ApiObject], None], done: str
 ) -> None:
     before = to_json(obj)
     change(obj)

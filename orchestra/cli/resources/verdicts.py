@@ -24,7 +24,7 @@ from orchestra.cli.resources.files import Loaded
 from orchestra.cli.session import Session
 from orchestra.objects.codec.problems import UNKNOWN, MapKey, shown
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.manifests import ManifestObject, with_quotes, without
 from orchestra.objects.syntax.tree import Node, TreePath
@@ -47,7 +47,7 @@ _CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
 async def judged(
     session: Session,
     loaded: Loaded,
-    obj: UntypedObject,
+    obj: ApiObject,
     write: Callable[[bool], Awaitable[T]],
     *,
     dry_run: bool,
@@ -83,7 +83,7 @@ async def judged(
     raise Reported(mistakes(found, violations))
 
 
-async def is_only_defined(session: Session, obj: UntypedObject) -> bool:
+async def is_only_defined(session: Session, obj: ApiObject) -> bool:
     """Whether only the manifests define the object's kind, so that the master cannot make a dry run."""
     kind = kind_of(obj)
     if not isinstance(kind, DefinedKind):
@@ -91,7 +91,7 @@ async def is_only_defined(session: Session, obj: UntypedObject) -> bool:
     return all(each.served.resource != kind.served.resource for each in await session.custom_kinds())
 
 
-async def check_here(session: Session, loaded: Loaded, obj: UntypedObject) -> None:
+async def check_here(session: Session, loaded: Loaded, obj: ApiObject) -> None:
     """Checks a custom object against its schema, but not against the rules in CEL, and sends nothing.
 
     Raises: Reported.

@@ -18,7 +18,7 @@ from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Appli
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.verdicts import check_here
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import SERVICE, UntypedObject, kind_of
+from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 
 
 async def _apply(session: Session) -> int:
@@ -49,7 +49,7 @@ async def _apply(session: Session) -> int:
     return 1 if failed else 0
 
 
-async def _one(session: Session, applier: Applier, changes: Changes, obj: UntypedObject) -> list[str]:
+async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObject) -> list[str]:
     """Applies one object. Returns the error lines, which are printed."""
     kind = kind_of(obj)
     if not obj.metadata.name:

@@ -1,6 +1,7 @@
 """`orchestra autoscale` creates a HorizontalPodAutoscaler for a workload."""
 
 import re
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -8,9 +9,12 @@ from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import KINDS, UntypedObject, api_version_of, kind_of
+from orchestra.objects.kinds import KINDS, ApiObject, api_version_of, kind_of
 from orchestra.objects.quantity import canonical
 from orchestra.pb import autoscaling_v2 as v2
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ScalableObject
 
 # The unit of a target that is only a number.
 _UNITS = {"cpu": "m", "memory": "Mi"}
@@ -56,7 +60,9 @@ def _spec(session: Session) -> v2.HorizontalPodAutoscalerSpec:
     )
 
 
-def _autoscaler(target: UntypedObject, spec: v2.HorizontalPodAutoscalerSpec, name: str) -> UntypedObject:
+def _autoscaler(
+    target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec, name: str
+) -> v2.HorizontalPodAutoscaler:
     kind = kind_of(target)
     if not kind.scalable:
         why = "its definition has no subresource scale"
@@ -72,11 +78,11 @@ def _autoscaler(target: UntypedObject, spec: v2.HorizontalPodAutoscalerSpec, nam
     return made
 
 
-def _lacking_request(target: UntypedObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
+def _lacking_request(target: ApiObject, spec: v2.HorizontalPodAutoscalerSpec) -> str:
     """The warning for a percentage of a request that the target's pods do not have, or nothing."""
     if not kind_of(target).is_built_in:
         return ""
-    pod = target.spec.template.spec
+    pod = cast("ScalableObject", target).spec.template.spec
     shares = [each.resource.name for each in spec.metrics if each.resource.target.type == "Utilization"]
     for resource in shares if spec.metrics else ["cpu"]:
         for container in pod.containers:

@@ -11,7 +11,7 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import site_certificates
-from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, UntypedObject, kind_of
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject
 from orchestra.objects.strategies.certificate_signing_request import (
     APPROVED,
     DENIED,
@@ -20,8 +20,8 @@ from orchestra.objects.strategies.certificate_signing_request import (
 )
 
 
-async def _decided(session: Session, request: UntypedObject, verb: str, decision: str) -> UntypedObject:
-    if kind_of(request) is not CERTIFICATE_SIGNING_REQUEST:
+async def _decided(session: Session, request: ApiObject, verb: str, decision: str) -> ApiObject:
+    if not isinstance(request, CERTIFICATE_SIGNING_REQUEST.message):
         raise UsageError(f"{object_name(request)} is not a certificate signing request")
     earlier = next((each.type for each in decisions_of(request)), "")
     if earlier == decision:

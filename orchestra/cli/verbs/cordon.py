@@ -1,7 +1,7 @@
 """`orchestra cordon` and `uncordon` mark nodes as unschedulable and schedulable."""
 
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -9,19 +9,22 @@ from orchestra.cli.flags import DRY_RUN, SELECTOR
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import Found, find
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds import NODE
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 
-async def nodes_named(session: Session, verb: str) -> Found:
+async def nodes_named(session: Session, verb: str) -> "Found[core.Node]":
     """Gets the nodes that the line names. Raises: UsageError if it names none."""
     if not session.words and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
     names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.words]
     session.words = ["nodes", *names]
-    return await find(session)
+    return cast("Found[core.Node]", await find(session))
 
 
-async def mark(session: Session, changes: Changes, node: UntypedObject, *, unschedulable: bool) -> None:
+async def mark(session: Session, changes: Changes, node: "core.Node", *, unschedulable: bool) -> None:
     """Marks one node, and prints the change."""
     done = "cordoned" if unschedulable else "uncordoned"
     if node.spec.unschedulable == unschedulable:

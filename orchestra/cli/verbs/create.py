@@ -27,7 +27,7 @@ from orchestra.cli.verbs.create_ingress import INGRESSES
 from orchestra.cli.verbs.create_job import JOBS
 from orchestra.cli.verbs.create_policy import POLICIES
 from orchestra.cli.verbs.create_service import SERVICE
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 from orchestra.pb import core, scheduling
 
 
@@ -61,8 +61,8 @@ async def _create(session: Session) -> int:
 
 
 async def _one(
-    session: Session, changes: Changes, loaded: Loaded, obj: UntypedObject, planned: list[UntypedObject]
-) -> UntypedObject:
+    session: Session, changes: Changes, loaded: Loaded, obj: ApiObject, planned: list[ApiObject]
+) -> ApiObject:
     if changes.client_only or (changes.server_only and await is_only_defined(session, obj)):
         await check_here(session, loaded, obj)
         return obj

@@ -2,6 +2,7 @@
 
 import math
 from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -17,11 +18,14 @@ from orchestra.objects.kinds import (
     ROLE_BINDING,
     SERVICE_ACCOUNT,
     Kind,
-    UntypedObject,
 )
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RoleBindingLike, RoleLike
+    from orchestra.pb import rbac
 
-async def _create(kind: Kind, session: Session) -> int:
+
+async def _create(kind: Kind[Any], session: Session) -> int:
     changes = Changes(session)
     made = kind.new()
     made.metadata.name = session.one_word("NAME")
@@ -34,13 +38,15 @@ async def _create(kind: Kind, session: Session) -> int:
     return 0
 
 
-async def _fill_role(role: UntypedObject, session: Session) -> None:
+async def _fill_role(role: "RoleLike", session: Session) -> None:
     options = session.options
     paths = getattr(options, "non_resource_url", [])
     if labels := getattr(options, "aggregation_rule", ""):
         if options.verb or options.resource or paths:
             raise UsageError("--aggregation-rule cannot be used with verbs, resources or URLs")
-        role.aggregationRule.clusterRoleSelectors.add(matchLabels=key_values(labels, "label"))
+        cast("rbac.ClusterRole", role).aggregationRule.clusterRoleSelectors.add(
+            matchLabels=key_values(labels, "label")
+        )
         return
     if not options.verb or not (options.resource or paths):
         raise UsageError("at least one --verb and one --resource must be specified")
@@ -59,7 +65,7 @@ async def _fill_role(role: UntypedObject, session: Session) -> None:
         role.rules.add(verbs=options.verb, nonResourceURLs=paths)
 
 
-def _fill_binding(binding: UntypedObject, session: Session) -> None:
+def _fill_binding(binding: "RoleBindingLike", session: Session) -> None:
     options = session.options
     role = getattr(session.options, "role", "")
     if bool(role) == bool(options.clusterrole):

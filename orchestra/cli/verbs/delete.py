@@ -22,7 +22,7 @@ from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.client.types import Propagation
 from orchestra.client.waiting.watches import gone
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, UntypedObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 
 _CASCADES: dict[str, Propagation] = {
@@ -77,7 +77,7 @@ async def _delete(session: Session) -> int:
         )
     bound = asyncio.Semaphore(_AT_ONCE)
 
-    async def one(obj: UntypedObject) -> bool:
+    async def one(obj: ApiObject) -> bool:
         """Deletes an object. Returns whether it is gone already."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
             # Its objects would go with it, and their own deletions would fail.
@@ -122,7 +122,7 @@ async def _delete(session: Session) -> int:
 
 
 async def _one(
-    session: Session, changes: Changes, obj: UntypedObject, cascade: Propagation, grace: int | None
+    session: Session, changes: Changes, obj: ApiObject, cascade: Propagation, grace: int | None
 ) -> bool:
     if changes.client_only:
         return True
@@ -139,7 +139,7 @@ async def _one(
     return removed
 
 
-def _tell(session: Session, changes: Changes, obj: UntypedObject) -> None:
+def _tell(session: Session, changes: Changes, obj: ApiObject) -> None:
     if session.options.output == "name":
         session.say(object_name(obj))
     else:
@@ -147,7 +147,7 @@ def _tell(session: Session, changes: Changes, obj: UntypedObject) -> None:
         changes.line(f'{qualified(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
-async def _wait(session: Session, objects: list[UntypedObject]) -> None:
+async def _wait(session: Session, objects: list[ApiObject]) -> None:
     seconds = session.options.timeout or None
     try:
         async with asyncio.timeout(seconds):

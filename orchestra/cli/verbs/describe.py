@@ -1,7 +1,7 @@
 """`orchestra describe` prints an object, the objects related to it, and its events."""
 
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any
+from typing import Any, cast
 
 from orchestra.base.errors import ApiError, NotFound, UsageError
 from orchestra.cli.command import Command
@@ -19,7 +19,7 @@ from orchestra.objects.kinds import (
     POD,
     REPLICA_SET,
     STATEFUL_SET,
-    UntypedObject,
+    ApiObject,
     kind_of,
 )
 from orchestra.pb import core
@@ -27,7 +27,7 @@ from orchestra.pb import core
 _WORKLOADS = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB)
 
 
-async def _events(session: Session, obj: UntypedObject) -> list[core.Event] | None:
+async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
     """The object's events, None if they are not wanted."""
     metadata = obj.metadata
     kind = kind_of(obj)
@@ -43,7 +43,7 @@ async def _events(session: Session, obj: UntypedObject) -> list[core.Event] | No
         return []
 
 
-async def _related(session: Session, obj: UntypedObject) -> Sequence[UntypedObject]:
+async def _related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
     wanted = printer_of(kind_of(obj)).related(obj)
     answers = await session.gather(
         session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
@@ -53,16 +53,16 @@ async def _related(session: Session, obj: UntypedObject) -> Sequence[UntypedObje
     return [item for answer in answers for item in answer.items]
 
 
-async def _text(session: Session, obj: UntypedObject) -> str:
-    reads: tuple[Callable[[Session, UntypedObject], Coroutine[Any, Any, Any]], ...] = (_events, _related)
+async def _text(session: Session, obj: ApiObject) -> str:
+    reads: tuple[Callable[[Session, ApiObject], Coroutine[Any, Any, Any]], ...] = (_events, _related)
     events, related = await session.gather(read(session, obj) for read in reads)
     return describe(obj, related, events, session.now_ns())
 
 
-async def _hint(session: Session, obj: UntypedObject) -> list[str]:
+async def _hint(session: Session, obj: ApiObject) -> list[str]:
     """Returns the short form of `why` for a pod without a node, or for a workload that has such a pod."""
     kind = kind_of(obj)
-    if obj.spec.nodeName if kind is POD else kind not in _WORKLOADS:
+    if cast("core.Pod", obj).spec.nodeName if kind is POD else kind not in _WORKLOADS:
         return []
     from orchestra.cli.why import hints
 
@@ -79,7 +79,7 @@ async def _by_prefix(session: Session, selection: Selection, found: Found) -> Fo
         if not isinstance(failure, NotFound):
             result.failures.append(failure)
             continue
-        matches: list[UntypedObject] = []
+        matches: list[ApiObject] = []
         for kind, name in selection.targets:
             if failure.name == name and failure.kind in ("", kind.plural, kind.resource, kind.kind):
                 answer = await session.client.list(kind, scope(kind, session.namespace))

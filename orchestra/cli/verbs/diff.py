@@ -29,7 +29,7 @@ from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
 from orchestra.cli.resources.finding import scope
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import SECRET, UntypedObject, kind_of
+from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 DIFFERENT = 1
@@ -39,16 +39,14 @@ _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 _PROGRAM = ("ORCHESTRA_EXTERNAL_DIFF", "KUBECTL_EXTERNAL_DIFF")
 
 
-def file_name(obj: UntypedObject) -> str:
+def file_name(obj: ApiObject) -> str:
     """Returns the name of an object's file in the diff, such as `apps.v1.Deployment.default.web`."""
     kind = kind_of(obj)
     parts = (kind.group, kind.version, kind.kind, obj.metadata.namespace, obj.metadata.name)
     return ".".join(filter(None, parts))
 
 
-def compared(
-    live: UntypedObject | None, merged: UntypedObject, *, managed_fields: bool = False
-) -> tuple[str, str]:
+def compared(live: ApiObject | None, merged: ApiObject, *, managed_fields: bool = False) -> tuple[str, str]:
     """Both states as YAML without apply's own annotation; "" if the object does not exist yet."""
     before = manifest(live, managed_fields=managed_fields) if live is not None else None
     after = manifest(merged, managed_fields=managed_fields)
@@ -111,16 +109,14 @@ async def _compare(session: Session) -> int:
     return FAILED if failed else DIFFERENT if pairs else 0
 
 
-async def _states(
-    session: Session, applier: Applier, obj: UntypedObject
-) -> tuple[UntypedObject | None, UntypedObject]:
+async def _states(session: Session, applier: Applier, obj: ApiObject) -> tuple[ApiObject | None, ApiObject]:
     """The live object, None if there is none, and the object as apply would leave it.
 
     It reads again when another client has changed the object between the two requests.
     Bound: _READS_MAX times.
     """
     kind = kind_of(obj)
-    live: UntypedObject | None
+    live: ApiObject | None
     for _ in range(_READS_MAX):
         try:
             live = await session.client.get(kind, scope(kind, obj.metadata.namespace), obj.metadata.name)

@@ -31,7 +31,7 @@ from orchestra.cli.resources.custom import custom_object
 from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.manifests import ManifestObject, load_documents
 from orchestra.objects.patches import three_way, three_way_merge
@@ -102,7 +102,7 @@ def _read(path: Path) -> str:
                         f'A copy of your changes has been stored to "{_keep(path)}"']) from None  # fmt: skip
 
 
-def _parse(body: str, obj: UntypedObject, where: str) -> tuple[ManifestObject | None, list[str]]:
+def _parse(body: str, obj: ApiObject, where: str) -> tuple[ManifestObject | None, list[str]]:
     """The edited object, or its mistakes."""
     kind = kind_of(obj)
     result = load_documents(body.encode(), where, custom=not kind.is_built_in)
@@ -129,7 +129,7 @@ def _parse(body: str, obj: UntypedObject, where: str) -> tuple[ManifestObject | 
     return found, []
 
 
-def patch_between(before: dict[str, Any], edited: UntypedObject) -> dict[str, Any]:
+def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     """The patch from the shown object to the edited one: a strategic one, or for plain JSON a merge patch."""
     if isinstance(edited, dict):
         return three_way_merge(before, edited, before)
@@ -137,7 +137,7 @@ def patch_between(before: dict[str, Any], edited: UntypedObject) -> dict[str, An
     return three_way(type(edited), shown, to_json(edited), shown)
 
 
-async def _edit_one(session: Session, changes: Changes, obj: UntypedObject, folder: Path) -> bool:
+async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> bool:
     """Edits one object. Returns False if nothing was changed."""
     kind = kind_of(obj)
     shown = manifest(obj, managed_fields=session.options.show_managed_fields)

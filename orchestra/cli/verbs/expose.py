@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -21,15 +22,17 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
     STATEFUL_SET,
-    UntypedObject,
     kind_of,
 )
 from orchestra.pb import core
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec
+
 _NAME_LENGTH_MAX = 63
 
 
-def selector_of(obj: UntypedObject) -> Mapping[str, str]:
+def selector_of(obj: "ObjectWithSpec") -> Mapping[str, str]:
     """The labels that select an object's pods.
 
     Raises: OrchestraError for a kind without pods, and for a selector that a service cannot have.
@@ -51,7 +54,7 @@ def selector_of(obj: UntypedObject) -> Mapping[str, str]:
     return dict(labels)
 
 
-def ports_of(obj: UntypedObject) -> list[tuple[int, str]]:
+def ports_of(obj: "ObjectWithSpec") -> list[tuple[int, str]]:
     """The declared ports with their protocols."""
     kind = kind_of(obj)
     if kind is SERVICE:
@@ -61,7 +64,7 @@ def ports_of(obj: UntypedObject) -> list[tuple[int, str]]:
 
 
 def exposed(
-    obj: UntypedObject,
+    obj: "ObjectWithSpec",
     *,
     name: str = "",
     selector: Mapping[str, str] | None = None,
@@ -93,7 +96,9 @@ def exposed(
     return made
 
 
-def _service(session: Session, obj: UntypedObject, selector: Mapping[str, str], *ports: int) -> UntypedObject:
+def _service(
+    session: Session, obj: "ObjectWithSpec", selector: Mapping[str, str], *ports: int
+) -> core.Service:
     """The service that the flags ask for."""
     options = session.options
     made = exposed(
@@ -117,12 +122,13 @@ def _service(session: Session, obj: UntypedObject, selector: Mapping[str, str], 
     return overridden(session, made)
 
 
-async def _objects(session: Session) -> list[UntypedObject]:
+async def _objects(session: Session) -> "list[ObjectWithSpec]":
     found = await find(session)
     found.raise_failures()
     if not found.objects:
         raise UsageError("no objects passed to expose")
-    return found.objects
+    # `selector_of` rejects the kinds that cannot be exposed.
+    return cast("list[ObjectWithSpec]", found.objects)
 
 
 async def _expose(session: Session) -> int:

@@ -3,6 +3,7 @@
 import contextlib
 import copy
 from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.cli.resources.changes import Changes
@@ -11,7 +12,7 @@ from orchestra.cli.resources.typed_hosts import host_and_path, path_of
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import advise
 from orchestra.objects import intstr
-from orchestra.objects.kinds import INGRESS, POD, SERVICE, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import (
     Route,
@@ -26,6 +27,9 @@ from orchestra.objects.network.exposing import (
 from orchestra.objects.network.ingress_classes import class_of
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.pb import core, meta, networking
+
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import ObjectWithSpec, WorkloadObject
 
 _TRIES = 5
 
@@ -122,7 +126,7 @@ def _check_is_free(route: Route, namespace: str, other: networking.Ingress) -> N
 async def expose_host(
     session: Session,
     changes: Changes,
-    obj: UntypedObject,
+    obj: "ObjectWithSpec",
     wanted: Sequence[tuple[str, str]],
     new_service: Callable[[int], core.Service],
 ) -> int:
@@ -173,7 +177,7 @@ async def expose_host(
 
 
 async def _service(
-    session: Session, obj: UntypedObject, new_service: Callable[[int], core.Service]
+    session: Session, obj: "ObjectWithSpec", new_service: Callable[[int], core.Service]
 ) -> tuple[core.Service, int, bool]:
     """Returns the Service, its port, and whether it has yet to be created."""
     options = session.options
@@ -201,7 +205,7 @@ async def _service(
     return found, chosen.port, False
 
 
-def _declared(obj: UntypedObject) -> Sequence[core.ServicePort]:
+def _declared(obj: "ObjectWithSpec") -> Sequence[core.ServicePort]:
     if kind_of(obj) is SERVICE:
         return [*obj.spec.ports]
     return [
@@ -210,15 +214,15 @@ def _declared(obj: UntypedObject) -> Sequence[core.ServicePort]:
     ]
 
 
-def _pod(obj: UntypedObject) -> UntypedObject:
-    return obj if kind_of(obj) is POD else obj.spec.template
+def _pod(obj: "ObjectWithSpec") -> core.Pod | core.PodTemplateSpec:
+    return obj if isinstance(obj, core.Pod) else cast("WorkloadObject", obj).spec.template
 
 
-def _selects(selector: Mapping[str, str], obj: UntypedObject) -> bool:
+def _selects(selector: Mapping[str, str], obj: "ObjectWithSpec") -> bool:
     return bool(selector) and dict(selector).items() <= dict(_pod(obj).metadata.labels).items()
 
 
-async def _get(session: Session, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+async def _get(session: Session, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
     try:
         return await session.client.get(kind, namespace, name)
     except NotFound:

@@ -4,6 +4,7 @@ import shlex
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
@@ -26,8 +27,10 @@ from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import some
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.pods.readiness import is_ready
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 
 def _saved(session: Session, words: Sequence[str] = ()) -> SavedFleet:
@@ -133,7 +136,7 @@ async def status(session: Session) -> int:
     return int(any(row[-1] != "ok" for row in rows))
 
 
-def _health(member: Member | None, node: UntypedObject, roles: Collection[str]) -> tuple[str, str, bool]:
+def _health(member: Member | None, node: "core.Node | None", roles: Collection[str]) -> tuple[str, str, bool]:
     """Returns the cells MASTER and NODE of a machine that is to have these roles, and whether it is well."""
     master, agent = ("Unknown" if role in roles else "<none>" for role in (MASTER, AGENT))
     if member is not None:
@@ -144,7 +147,7 @@ def _health(member: Member | None, node: UntypedObject, roles: Collection[str]) 
     return master, agent + ",SchedulingDisabled" * (node is not None and node.spec.unschedulable), is_well
 
 
-def _row(remote: Remote, member: Member | None, node: UntypedObject) -> list[str]:
+def _row(remote: Remote, member: Member | None, node: "core.Node | None") -> list[str]:
     master, agent, is_well = _health(member, node, remote.host.roles)
     faults = {
         "unreachable": remote.failure,

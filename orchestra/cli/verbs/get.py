@@ -21,7 +21,7 @@ from orchestra.cli.printing.tables import TableOptions, TablePrinter
 from orchestra.cli.resources.arguments import Selection, select_served, views_named
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, waking_replicas
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def _table_options(session: Session, output: Output, *, with_kind: bool, namespa
     )
 
 
-def _sorted(expression: str, objects: Sequence[UntypedObject]) -> list[UntypedObject]:
+def _sorted(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]:
     if not expression:
         return list(objects)
     from orchestra.cli.printing.columns import sort_by
@@ -52,7 +52,7 @@ def _sorted(expression: str, objects: Sequence[UntypedObject]) -> list[UntypedOb
     return [objects[at] for at in sort_by(expression, [manifest(obj) for obj in objects])]
 
 
-def _as_named(session: Session, output: Output, objects: Sequence[UntypedObject]) -> Sequence[UntypedObject]:
+def _as_named(session: Session, output: Output, objects: Sequence[ApiObject]) -> Sequence[ApiObject]:
     """The objects in the forms that the line names. Their names are the same in all forms."""
     views = {} if output.form == "name" else views_named(session.words)
     return [views[kind].from_stored(obj) if (kind := kind_of(obj)) in views else obj for obj in objects]
@@ -88,7 +88,7 @@ def _print_tables(
         _hint_at_sleepers(session, marked)
 
 
-def _hint_at_sleepers(session: Session, objects: Sequence[UntypedObject]) -> None:
+def _hint_at_sleepers(session: Session, objects: Sequence[ApiObject]) -> None:
     """A table shows a sleeping workload like one that was scaled to 0, as programs expect of its columns."""
     from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 
@@ -165,7 +165,7 @@ class _Rows:
         self._output = output
         self._table = table
 
-    def show(self, objects: Sequence[UntypedObject], event: str = "ADDED") -> None:
+    def show(self, objects: Sequence[ApiObject], event: str = "ADDED") -> None:
         """Prints objects. `event` is the type of the watch event that brought them."""
         marked = self._session.options.output_watch_events
         if self._output.tabular:

@@ -23,7 +23,7 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
 
 
 async def _one(
-    session: Session, changes: Changes, obj: UntypedObject, edits: Edits, what: str, field: str
+    session: Session, changes: Changes, obj: ApiObject, edits: Edits, what: str, field: str
 ) -> None:
     options = session.options
     kind = kind_of(obj)

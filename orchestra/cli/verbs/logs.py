@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
 from orchestra.base.records import dataclass
@@ -14,6 +15,9 @@ from orchestra.cli.sink import Sink
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta
+
+if TYPE_CHECKING:
+    from orchestra.pb import batch
 
 _TAIL_WITH_SELECTOR = 10
 
@@ -71,11 +75,15 @@ async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
         raise UsageError("expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'")
     kind, obj = await object_named(session, words[0])
     if kind is POD:
-        return [obj], words[1:]
+        return [cast("core.Pod", obj)], words[1:]
     if kind in (JOB, CRON_JOB):
         from orchestra.client.waiting.jobs import newest_job, pods_with_logs
 
-        job = obj if kind is JOB else await newest_job(session.client, obj)
+        job = (
+            obj
+            if isinstance(obj, JOB.message)
+            else await newest_job(session.client, cast("batch.CronJob", obj))
+        )
         pods = await pods_with_logs(session.client, job)
         # Its log is empty, and would not say why.
         for status in pods[0].status.containerStatuses if pods else ():

@@ -3,7 +3,7 @@
 from orchestra.base.errors import ApiError, UsageError
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ObjectT, kind_of
 
 OVERRIDES = (
     Flag("overrides", "A patch for the generated object, in JSON or YAML."),
@@ -16,7 +16,7 @@ OVERRIDES = (
 )
 
 
-def overridden(session: Session, made: UntypedObject) -> UntypedObject:
+def overridden(session: Session, made: ObjectT) -> ObjectT:
     """The object with the patch applied. Raises: UsageError."""
     text = session.options.overrides
     how = session.options.override_type
@@ -26,6 +26,9 @@ def overridden(session: Session, made: UntypedObject) -> UntypedObject:
     from orchestra.store.objects.verbs.patching import patched
 
     try:
-        return patched(kind_of(made), made, how, parse_patch(text.encode(errors="surrogateescape"), how))
+        changed: ObjectT = patched(
+            kind_of(made), made, how, parse_patch(text.encode(errors="surrogateescape"), how)
+        )
+        return changed
     except (ApiError, UsageError) as error:
         raise UsageError(f"--overrides: {error}") from None

@@ -16,7 +16,7 @@ from orchestra.cli.session import Session
 from orchestra.client.proxy_target import keep_awake
 from orchestra.client.waiting.watches import until
 from orchestra.objects import intstr, names
-from orchestra.objects.kinds import POD, SERVICE, UntypedObject
+from orchestra.objects.kinds import POD, SERVICE, ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra.pb import core
@@ -39,7 +39,7 @@ def _number(text: str, word: str) -> int:
         raise UsageError(f'{error}, as [LOCAL:]REMOTE; got "{word[:99]}"') from None
 
 
-def parse_ports(word: str, pod: core.Pod, named: UntypedObject) -> _Ports:
+def parse_ports(word: str, pod: core.Pod, named: ApiObject) -> _Ports:
     """Parses `8080:80`, `:80`, `80` or `8080:http`. Names and ports of a service are resolved to the pod's.
 
     Raises: UsageError.
@@ -77,7 +77,7 @@ async def _port_forward(session: Session) -> int:
         return await _forward(session, target, words)
 
 
-async def _wake(session: Session, service: UntypedObject, stack: AsyncExitStack) -> None:
+async def _wake(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
     name = service.metadata.name
     try:
         async with asyncio.timeout(HOLD_SECONDS):
@@ -103,7 +103,7 @@ async def _forward(session: Session, target: str, words: list[str]) -> int:
         for ports in wanted:
             await _listen(session, stack, pod, ports, addresses)
 
-        def is_lost(found: UntypedObject | None) -> bool:
+        def is_lost(found: core.Pod | None) -> bool:
             return found is None or found.metadata.uid != pod.metadata.uid or found.status.phase in FINISHED
 
         await until(session.client, POD, pod.metadata.namespace, pod.metadata.name, is_lost)

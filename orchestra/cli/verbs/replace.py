@@ -21,7 +21,7 @@ from orchestra.cli.resources.finding import filenames, scope, target_of
 from orchestra.cli.resources.verdicts import check_here, judged
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import gone
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 
 
 async def _replace(session: Session) -> int:
@@ -48,7 +48,7 @@ async def _replace(session: Session) -> int:
     return 0
 
 
-async def _one(session: Session, changes: Changes, loaded: Loaded, obj: UntypedObject) -> UntypedObject:
+async def _one(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
     recreates = session.options.force and not changes.server_only
     if changes.client_only or recreates:
         # Mistakes must show before the old object is deleted.
@@ -66,7 +66,7 @@ async def _one(session: Session, changes: Changes, loaded: Loaded, obj: UntypedO
     )
 
 
-async def _remove(session: Session, changes: Changes, obj: UntypedObject) -> None:
+async def _remove(session: Session, changes: Changes, obj: ApiObject) -> None:
     """Deletes the existing object, if there is one, and waits until it is gone."""
     kind = kind_of(obj)
     name = obj.metadata.name

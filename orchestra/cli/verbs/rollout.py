@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from datetime import UTC, datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, Reported, UsageError
@@ -29,7 +29,7 @@ from orchestra.client.waiting.pulls import Pulls
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import changes as changes_of
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import DEPLOYMENT, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import DEPLOYMENT, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template
 from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
@@ -39,8 +39,13 @@ from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.objects.workloads.templates import bare_template, same_template
 from orchestra.pb import core
 
+if TYPE_CHECKING:
+    from orchestra.objects.kinds.families import RevisionedObject
 
-async def _workloads(session: Session, what: str, kinds: Sequence[Kind] = ROLLED_OUT) -> Found:
+
+async def _workloads(
+    session: Session, what: str, kinds: Sequence[Kind] = ROLLED_OUT
+) -> "Found[RevisionedObject]":
     if not session.words and not session.options.filename:
         raise UsageError("required resource not specified")
     found = await find(session, need_names=False)
@@ -49,7 +54,7 @@ async def _workloads(session: Session, what: str, kinds: Sequence[Kind] = ROLLED
             raise OrchestraError(
                 f"{object_name(obj)}: {what} is for {', '.join(kind.plural for kind in kinds)}"
             )
-    return found
+    return cast("Found[RevisionedObject]", found)
 
 
 async def _status(session: Session) -> int:
@@ -77,13 +82,15 @@ class _Stuck(OrchestraError):
     """The rollout will not end by itself."""
 
 
-async def _with_reasons(session: Session, obj: UntypedObject, message: str, is_explained: bool) -> Reported:
+async def _with_reasons(
+    session: Session, obj: "RevisionedObject", message: str, is_explained: bool
+) -> Reported:
     """The error, with the reasons why pods are not ready, and `why`'s short form if that is new."""
     hint = [] if is_explained else await hints.short_form(session, obj)
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
-async def _follow(session: Session, obj: UntypedObject, explained: set[str]) -> None:
+async def _follow(session: Session, obj: "RevisionedObject", explained: set[str]) -> None:
     """Prints each change of the rollout's status until it is complete. Prints the current one in any case."""
     status, done = await _tell(session, obj, "")
     if done or not session.options.watch:
@@ -93,7 +100,7 @@ async def _follow(session: Session, obj: UntypedObject, explained: set[str]) -> 
     await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj, explained))
 
 
-async def _until_complete(session: Session, obj: UntypedObject, status: str) -> None:
+async def _until_complete(session: Session, obj: "RevisionedObject", status: str) -> None:
     async for now in changes_of(session.client, *target_of(obj)):
         if now is None:
             raise OrchestraError(f'object has been deleted: {kind_of(obj).resource} "{obj.metadata.name}"')
@@ -102,7 +109,7 @@ async def _until_complete(session: Session, obj: UntypedObject, status: str) -> 
             return
 
 
-async def _tell(session: Session, now: UntypedObject, last: str) -> tuple[str, bool]:
+async def _tell(session: Session, now: "RevisionedObject", last: str) -> tuple[str, bool]:
     """Prints the rollout's status unless it is `last`. Returns it, and whether the rollout is complete."""
     pinned = session.options.revision
     if pinned and (revision := await running_revision(session.client, now)) not in (0, pinned):
@@ -159,7 +166,7 @@ async def _history(session: Session) -> int:
     return 0
 
 
-def _rollback_to(obj: UntypedObject, revisions: Sequence[Revision], revision: int) -> Revision:
+def _rollback_to(obj: "RevisionedObject", revisions: Sequence[Revision], revision: int) -> Revision:
     """The revision to roll back to; 0 means the one before the present template."""
     if revision:
         return numbered(obj, revisions, revision)
@@ -171,8 +178,8 @@ def _rollback_to(obj: UntypedObject, revisions: Sequence[Revision], revision: in
     return earlier[-1]
 
 
-def _is_paused(obj: UntypedObject) -> bool:
-    return kind_of(obj) is DEPLOYMENT and bool(obj.spec.paused)
+def _is_paused(obj: "RevisionedObject") -> bool:
+    return isinstance(obj, DEPLOYMENT.message) and obj.spec.paused
 
 
 async def _undo(session: Session) -> int:
@@ -187,7 +194,7 @@ async def _undo(session: Session) -> int:
     return 0
 
 
-async def _undo_one(session: Session, changes: Changes, obj: UntypedObject) -> None:
+async def _undo_one(session: Session, changes: Changes, obj: "RevisionedObject") -> None:
     name = obj.metadata.name
     if _is_paused(obj):
         raise OrchestraError(
@@ -216,7 +223,7 @@ def _patching(
     verb: str,
     done: str,
     kinds: Sequence[Kind],
-    refusal: Callable[[UntypedObject], str],
+    refusal: "Callable[[RevisionedObject], str]",
     patch: Callable[[Session], object],
 ) -> Callable[[Session], Coroutine[Any, Any, int]]:
     """The implementation of pause, resume and restart: checks and patches each workload."""

@@ -1,6 +1,7 @@
 """`orchestra scale` sets the number of replicas."""
 
 import asyncio
+from typing import Any
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -11,7 +12,7 @@ from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import changes as states
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import KINDS, UntypedObject, kind_of
+from orchestra.objects.kinds import KINDS, ApiObject, kind_of
 from orchestra.pb import autoscaling
 
 
@@ -34,7 +35,7 @@ async def _scale(session: Session) -> int:
     return 0
 
 
-async def _one(session: Session, changes: Changes, obj: UntypedObject) -> None:
+async def _one(session: Session, changes: Changes, obj: Any) -> None:
     options = session.options
     kind = kind_of(obj)
     metadata = obj.metadata
@@ -77,11 +78,11 @@ async def _one(session: Session, changes: Changes, obj: UntypedObject) -> None:
         await _wait(session, obj)
 
 
-async def _wait(session: Session, obj: UntypedObject) -> None:
+async def _wait(session: Session, obj: ApiObject) -> None:
     """Waits until the controller has created or deleted the replicas."""
     wanted = session.options.replicas
 
-    async def is_settled(found: UntypedObject) -> bool:
+    async def is_settled(found: Any) -> bool:
         if not kind_of(found).is_built_in:
             found = await session.client.get_scale(*target_of(found))
         elif found.status.observedGeneration < found.metadata.generation:

@@ -9,7 +9,7 @@ from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_a
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.label import split_words
 from orchestra.cli.verbs.set_env import SET_ENV
-from orchestra.objects.kinds import SERVICE, UntypedObject, kind_of
+from orchestra.objects.kinds import SERVICE, ApiObject
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import parse_label_selector
 
@@ -21,7 +21,7 @@ async def _image(session: Session) -> int:
     if "*" in edits.set and len(edits.set) > 1:
         raise UsageError("* names all containers: leave out the others")
 
-    def change(obj: UntypedObject) -> None:
+    def change(obj: ApiObject) -> None:
         for name, image in edits.set.items():
             for container in containers_of(obj, name):
                 container.image = image
@@ -44,7 +44,7 @@ async def _resources(session: Session) -> int:
     if not any(wanted.values()):
         raise UsageError("--limits or --requests is required, such as --limits=cpu=200m,memory=512Mi")
 
-    def change(obj: UntypedObject) -> None:
+    def change(obj: ApiObject) -> None:
         for container in containers_of(obj, options.containers):
             for field, amounts in wanted.items():
                 held = getattr(container.resources, field)
@@ -71,8 +71,8 @@ async def _selector(session: Session) -> int:
     if len(labels) != len(selector.requirements):
         raise UsageError(f'a service selects by KEY=VALUE only, each key once: "{text}"')
 
-    def change(obj: UntypedObject) -> None:
-        if kind_of(obj) is not SERVICE:
+    def change(obj: ApiObject) -> None:
+        if not isinstance(obj, SERVICE.message):
             raise OrchestraError(f"{object_name(obj)}: set selector is for services")
         obj.spec.selector.clear()
         obj.spec.selector.update(labels)
@@ -83,7 +83,7 @@ async def _selector(session: Session) -> int:
 async def _service_account(session: Session) -> int:
     named, account = _last_word(session, "the service account")
 
-    def change(obj: UntypedObject) -> None:
+    def change(obj: ApiObject) -> None:
         pod_spec_of(obj).serviceAccountName = account
 
     return await change_all(session, named, change, "serviceaccount updated")

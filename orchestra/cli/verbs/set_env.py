@@ -11,7 +11,7 @@ from orchestra.cli.resources.arguments import select
 from orchestra.cli.resources.generated import environment
 from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import CONFIG_MAP, SECRET, Kind, UntypedObject, kind_of
+from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, Kind, kind_of
 from orchestra.pb import core
 
 _KEY_REFERENCES: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECRET: "secretKeyRef"}
@@ -38,7 +38,7 @@ async def _env(session: Session) -> int:
     if not variables and not removed:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
-    def change(obj: UntypedObject) -> None:
+    def change(obj: ApiObject) -> None:
         for container in containers_of(obj, options.containers):
             _update(container, variables, removed, overwrite=options.overwrite)
 

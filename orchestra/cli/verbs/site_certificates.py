@@ -12,7 +12,7 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.client import Client
-from orchestra.objects.kinds import INGRESS, SECRET, UntypedObject, kind_of
+from orchestra.objects.kinds import INGRESS, SECRET, ApiObject, kind_of
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import gateways, https
@@ -23,12 +23,12 @@ _HEADER = ("SECRET", "FOR", "HOSTS", "ISSUER", "EXPIRES", "NEXT ATTEMPT", "PROBL
 _NONE = "<none>"
 
 
-async def askers(client: Client, namespace: str, skipped: Callable[[str], None]) -> list[UntypedObject]:
+async def askers(client: Client, namespace: str, skipped: Callable[[str], None]) -> list[ApiObject]:
     """Lists the Ingresses and Gateways of a namespace, or with "" of all.
 
     `skipped` is called for each kind that the user may not list.
     """
-    found: list[UntypedObject] = list((await client.list(INGRESS, namespace)).items)
+    found: list[ApiObject] = list((await client.list(INGRESS, namespace)).items)
     try:
         kind = CustomKind(await client.kind(f"gateways.{gateways.GROUP}"))
         found += (await client.list(kind, namespace)).items
@@ -39,7 +39,7 @@ async def askers(client: Client, namespace: str, skipped: Callable[[str], None])
     return found
 
 
-def _row(obj: UntypedObject, standing: https.Standing, now: int) -> list[str]:
+def _row(obj: ApiObject, standing: https.Standing, now: int) -> list[str]:
     expires = f"in {duration(standing.expires - now)}" if standing.expires > now else "expired"
     again = f"in {duration(standing.next - now)}" if standing.next > now else "now"
     is_ordered = standing.issuer and not standing.problem and not standing.next

@@ -38,7 +38,7 @@ from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.local.running import deploy, keep_running
 from orchestra.hosts.local.shortcomings import find_shortcomings
-from orchestra.objects.kinds import UntypedObject
+from orchestra.objects.kinds import ApiObject
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -111,7 +111,7 @@ def _check_watch(session: Session) -> None:
         raise UsageError("--app-port must be between 1 and 65535")
 
 
-def _objects(session: Session) -> list[UntypedObject] | None:
+def _objects(session: Session) -> list[ApiObject] | None:
     """The objects in the manifests; None, after printing their errors, if there are any."""
     if not session.options.filename:
         return []
@@ -128,7 +128,7 @@ def _objects(session: Session) -> list[UntypedObject] | None:
     return None if loaded.problems else namespaces_first(loaded.objects)
 
 
-async def _up(session: Session, objects: Sequence[UntypedObject], stop: asyncio.Event) -> int:
+async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Event) -> int:
     options = session.options
     progress = Progress(time.monotonic())
     cluster = ResumableCluster(
@@ -173,7 +173,7 @@ async def _bring_up(
     cluster: LocalCluster,
     progress: Progress,
     haproxy: OwnHAProxy,
-    objects: Sequence[UntypedObject],
+    objects: Sequence[ApiObject],
 ) -> None:
     from orchestra.client import Client, Credentials
 

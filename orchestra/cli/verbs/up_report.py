@@ -15,7 +15,7 @@ from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes
-from orchestra.objects.kinds import NODE, POD, SERVICE, UntypedObject
+from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.static_pods import PROXY, RELAY
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ async def print_state(client: "Client", cluster: LocalCluster, by_name: Sequence
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
 
 
-def _is_of_proxy(obj: UntypedObject) -> bool:
+def _is_of_proxy(obj: ApiObject) -> bool:
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 
 

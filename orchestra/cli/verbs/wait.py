@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
@@ -16,20 +17,23 @@ from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import gone, until
 from orchestra.objects.kinds import (
     JOB,
+    ApiObject,
     Kind,
-    UntypedObject,
     kind_of,
 )
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.syntax.jsonpath import find as find_path
 from orchestra.objects.syntax.jsonpath import relaxed_path, show
 
+if TYPE_CHECKING:
+    from orchestra.pb import batch
+
 # With more objects, a timeout is reported without the reasons of each.
 _EXPLAINED_MAX = 10
 _WEEK_SECONDS = 7 * 24 * 3600.0
 
 
-def holds_of(text: str) -> Callable[[UntypedObject], bool]:
+def holds_of(text: str) -> Callable[[ApiObject], bool]:
     """Parses --for into a test: `condition=Ready[=False]` or `jsonpath={.a}[=b]`.
 
     Raises: UsageError.
@@ -39,7 +43,7 @@ def holds_of(text: str) -> Callable[[UntypedObject], bool]:
         name, _, value = rest.partition("=")
         wanted = (value or "true").casefold()
 
-        def conditioned(obj: UntypedObject) -> bool:
+        def conditioned(obj: ApiObject) -> bool:
             if isinstance(obj, ParsedObject):
                 return _status_of(obj, name) == wanted
             found = getattr(getattr(obj, "status", None), "conditions", ())
@@ -55,7 +59,7 @@ def holds_of(text: str) -> Callable[[UntypedObject], bool]:
         steps = relaxed_path(rest[: end + 1])
         wanted = rest[end + 2 :]
 
-        def valued(obj: UntypedObject) -> bool:
+        def valued(obj: ApiObject) -> bool:
             found = [show(value) for value in find_path(steps, manifest(obj))]
             return wanted in found if rest[end + 1 :] else any(found)
 
@@ -77,7 +81,7 @@ def _status_of(obj: ParsedObject, name: str) -> str:
     return ""
 
 
-def _observed(obj: UntypedObject) -> bool:
+def _observed(obj: ApiObject) -> bool:
     """False while the status belongs to an older generation of the object."""
     status = getattr(obj, "status", None)
     if status is None or not any(f.name == "observedGeneration" for f in status.DESCRIPTOR.fields):
@@ -91,14 +95,19 @@ async def _until(session: Session, kind: Kind, namespace: str, name: str, wanted
     """Waits for one object. Returns the line to print."""
     if wanted == "create":
         obj = await until(session.client, kind, scope(kind, namespace), name, lambda found: found is not None)
+        assert obj is not None
         return f"{object_name(obj)} condition met"
     holds = holds_of(wanted)
 
-    def met(found: UntypedObject | None) -> bool:
+    def met(found: ApiObject | None) -> bool:
         if found is None or holds(found):
             return found is not None
         # The conditions of a finished Job are final.
-        if kind is JOB and wanted.startswith("condition=") and (outcome := outcome_of(found)):
+        if (
+            kind is JOB
+            and wanted.startswith("condition=")
+            and (outcome := outcome_of(cast("batch.Job", found)))
+        ):
             raise OrchestraError(outcome)
         return False
 
@@ -106,7 +115,7 @@ async def _until(session: Session, kind: Kind, namespace: str, name: str, wanted
     return f"{typed_name(kind, name)} condition met"
 
 
-async def _gone(session: Session, obj: UntypedObject) -> str:
+async def _gone(session: Session, obj: ApiObject) -> str:
     await gone(session.client, obj)
     return f"{object_name(obj)} condition met"
 
@@ -128,7 +137,9 @@ async def _wait(session: Session) -> int:
         ]
     )
     waits += [_until(session, kind, session.namespace, name, wanted) for kind, name in missing]
-    names = [(kind_of(obj), obj.metadata.name, obj) for obj in found.objects]
+    names: list[tuple[Kind, str, ApiObject | None]] = [
+        (kind_of(obj), obj.metadata.name, obj) for obj in found.objects
+    ]
     names += [(kind, name, None) for kind, name in missing]
     if not waits:
         if wanted == "delete":

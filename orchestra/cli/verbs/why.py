@@ -35,7 +35,7 @@ from orchestra.cli.why.printing import data_of, text_of, verdict_of
 from orchestra.control.why.admission import checked_here, is_denied
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.control.why.query import Result, ask
-from orchestra.objects.kinds import NODE, POD, UntypedObject, kind_named, kind_of
+from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
@@ -46,7 +46,7 @@ _ASKED_MAX: Final = 100
 _LIKE_A_HOST: Final = re.compile(r"[^/]*[.:]|localhost(/|$)")
 
 
-async def _named(session: Session) -> list[UntypedObject] | str:
+async def _named(session: Session) -> list[ApiObject] | str:
     """Returns the objects that the words name, or else the URL."""
     words = session.words
     if not words:
@@ -75,7 +75,7 @@ async def _named(session: Session) -> list[UntypedObject] | str:
     return found.objects
 
 
-def _manifests(session: Session) -> dict[str, list[UntypedObject]]:
+def _manifests(session: Session) -> dict[str, list[ApiObject]]:
     """Returns the objects of each file. Custom objects make no pods themselves, and so are left out."""
     if session.words:
         raise UsageError("name either objects or files, not both")
@@ -90,7 +90,7 @@ def _manifests(session: Session) -> dict[str, list[UntypedObject]]:
     return by_file
 
 
-async def _as_applied(session: Session, reading: Reading, obj: UntypedObject) -> UntypedObject:
+async def _as_applied(session: Session, reading: Reading, obj: ApiObject) -> ApiObject:
     """Returns a workload as `apply` would leave it. A pod that differs from the stored one is a new one."""
     its = obj.metadata
     is_pod = kind_of(obj) is POD
@@ -113,7 +113,7 @@ async def _as_applied(session: Session, reading: Reading, obj: UntypedObject) ->
 async def _from_manifests(session: Session) -> tuple[list[Result], Reading]:
     by_file = _manifests(session)
     reading = Reading(session, [obj for each in by_file.values() for obj in each])
-    objects: list[UntypedObject] = []
+    objects: list[ApiObject] = []
     files: dict[int, str] = {}
     for name, written in by_file.items():
         for obj in filter(_makes_pods, written):
@@ -126,12 +126,12 @@ async def _from_manifests(session: Session) -> tuple[list[Result], Reading]:
     return await _rehearse(session, reading, objects, files), reading
 
 
-def _makes_pods(obj: UntypedObject) -> bool:
+def _makes_pods(obj: ApiObject) -> bool:
     return kind_of(obj) in (POD, *WORKLOADS)
 
 
 async def _rehearse(
-    session: Session, reading: Reading, objects: Sequence[UntypedObject], files: dict[int, str]
+    session: Session, reading: Reading, objects: Sequence[ApiObject], files: dict[int, str]
 ) -> list[Result]:
     """Returns the scheduler's answer for each pod or workload."""
     results = await ask(reading, objects, files, may_write=True)
@@ -182,11 +182,11 @@ class _Item(NamedTuple):
         return {**data, "diagnosis": data_of_steps(self.diagnosis, session.cluster_flags)}
 
 
-def _subject_of(obj: UntypedObject) -> tuple[str, str, str]:
+def _subject_of(obj: ApiObject) -> tuple[str, str, str]:
     return kind_of(obj).kind, obj.metadata.namespace, obj.metadata.name
 
 
-async def _diagnose(session: Session, obj: UntypedObject, reading: Reading) -> Diagnosis:
+async def _diagnose(session: Session, obj: ApiObject, reading: Reading) -> Diagnosis:
     try:
         explanation = await session.client.explain(ref_of(obj))
     except ApiError as error:

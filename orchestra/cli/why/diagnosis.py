@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import UntypedObject, kind_of
+from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import insight_v1_pb2 as pb
 
 _LOG_LINES: Final = 8
@@ -40,7 +40,7 @@ class Diagnosis(NamedTuple):
         return any(step.state in _UNWELL for step in self.steps if not step.depth)
 
 
-def ref_of(obj: UntypedObject) -> pb.Ref:
+def ref_of(obj: ApiObject) -> pb.Ref:
     """Returns the name by which the leader is asked about an object."""
     kind = kind_of(obj)
     return pb.Ref(group=kind.group, kind=kind.kind, namespace=obj.metadata.namespace, name=obj.metadata.name)

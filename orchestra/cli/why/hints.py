@@ -10,7 +10,7 @@ from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import EVENT, POD, UntypedObject, kind_of
+from orchestra.objects.kinds import EVENT, POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import NEAREST_NODE, unplaced_message
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.strategy import strategy_of
@@ -29,11 +29,12 @@ def named_namespace(session: Session) -> str:
     return "" if session.settings.namespace_given else session.settings.namespace
 
 
-async def unplaced_pods(session: Session, obj: UntypedObject) -> Sequence[core.Pod]:
+async def unplaced_pods(session: Session, obj: ApiObject) -> Sequence[core.Pod]:
     """Returns the pod itself or some pods of a workload, if they are reported to wait for a node."""
     kind = kind_of(obj)
-    pods = [obj]
-    if kind is not POD:
+    if isinstance(obj, core.Pod):
+        pods = [obj]
+    else:
         strategy = strategy_of(kind) if kind.is_built_in else None
         if strategy is None or not strategy.pod_template(obj) or not (labels := strategy.pod_selector(obj)):
             return []
@@ -60,7 +61,7 @@ async def nearest_event(session: Session, pod: core.Pod) -> str:
     return latest.message.partition(" See: ")[0]
 
 
-async def short_form(session: Session, obj: UntypedObject) -> list[str]:
+async def short_form(session: Session, obj: ApiObject) -> list[str]:
     """Returns why a pod, or a pod of a workload, gets no node. It returns nothing if all have one.
 
     It raises no ApiError, because the lines only add to another answer.
@@ -86,7 +87,7 @@ async def short_form(session: Session, obj: UntypedObject) -> list[str]:
     return [printable(f"pod/{pods[0].metadata.name} gets no node: {why}")]
 
 
-async def follow(session: Session, obj: UntypedObject, told: set[str]) -> None:
+async def follow(session: Session, obj: ApiObject, told: set[str]) -> None:
     """Prints the short form whenever pods of a workload keep waiting for a new reason, until cancelled.
 
     It adds the scheduler's messages that it has explained to `told`.

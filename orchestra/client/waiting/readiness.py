@@ -28,7 +28,7 @@ from orchestra.objects.workloads.scale_to_zero import wakes
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
-    from orchestra.objects.kinds.families import ScalableObject, WorkloadObject
+    from orchestra.objects.kinds.families import ScalableObject
     from orchestra.pb import apps, batch, core, discovery
 
 Show: TypeAlias = Callable[[str], None]
@@ -95,7 +95,7 @@ async def wait_for_object(
 
         lines = [
             f"{label} is not ready after {seconds:g} s",
-            *await unready_reasons(client, cast("WorkloadObject | core.Pod", obj)),
+            *await unready_reasons(client, obj),
         ]
         raise OrchestraError("\n".join(lines)) from None
 

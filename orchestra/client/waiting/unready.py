@@ -1,7 +1,7 @@
 """Explains why pods are not ready, for wait, rollout status and up when they time out."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client.selecting import pods_of
@@ -11,6 +11,7 @@ from orchestra.objects.kinds import (
     JOB,
     POD,
     REPLICA_SET,
+    ApiObject,
     kind_of,
 )
 from orchestra.objects.printers.ages import time_ns
@@ -99,7 +100,7 @@ def reason_lines(reasons: Mapping[str, str]) -> list[str]:
     return [*lines[:_LINES_MAX], *([f"and {left} more reasons: see orchestra get pods"] if left > 0 else [])]
 
 
-async def unready_reasons(client: "Client", obj: "WorkloadObject | core.Pod") -> list[str]:
+async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """A line for each reason why the pods of a workload, or a pod, are not ready.
 
     Errors are ignored, since the lines only explain another error.
@@ -109,8 +110,8 @@ async def unready_reasons(client: "Client", obj: "WorkloadObject | core.Pod") ->
     if kind not in (POD, JOB) and not keeps_pods(kind):
         return []
     try:
-        obj = await client.get(kind, metadata.namespace, metadata.name)
-        pods = await _pods(client, obj)
+        live = cast("WorkloadObject | core.Pod", await client.get(kind, metadata.namespace, metadata.name))
+        pods = await _pods(client, live)
         waiting = {pod.metadata.name: unready_reason(pod) for pod in pods}
         probes = await _probes(client, obj.metadata.namespace) if any(waiting.values()) else {}
     except OrchestraError:
@@ -119,7 +120,7 @@ async def unready_reasons(client: "Client", obj: "WorkloadObject | core.Pod") ->
     lines = reason_lines({name: reason for name, reason in reasons.items() if reason})
     return lines or [
         _joined(condition.reason, condition.message)
-        for condition in obj.status.conditions
+        for condition in live.status.conditions
         if condition.type == "ReplicaFailure" and condition.status == "True"
     ]
 

@@ -8,7 +8,7 @@ import json
 import secrets
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
@@ -17,8 +17,11 @@ from orchestra.hosts.fleet.remote import Remote, until
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
-from orchestra.objects.kinds import UntypedObject, name_of
+from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.readiness import is_ready
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 # sshd allows ten sessions on a connection, and a small master has little memory to spare.
 _COMMANDS_AT_ONCE: Final = 4
@@ -30,7 +33,7 @@ class Other(NamedTuple):
     """A machine of the cluster that the fleet's inventory does not name."""
 
     member: Member | None
-    node: UntypedObject
+    node: "core.Node | None"
 
     @property
     def address(self) -> str:
@@ -77,12 +80,12 @@ class Control:
                     return found.out
         raise OrchestraError(why)
 
-    async def objects(self, *words: str) -> list[UntypedObject]:
+    async def objects(self, *words: str) -> list[Any]:
         """Returns the objects that `orchestra get` lists for these arguments."""
         items = json.loads(await self.ask("get", *words, "-o", "json"))["items"]
         return [from_manifest(item, strict=False)[0] for item in items]
 
-    async def node(self, name: str) -> UntypedObject:
+    async def node(self, name: str) -> "core.Node | None":
         """Returns the node of this name, or None if there is none."""
         return next(iter(await self.objects("nodes", f"--field-selector=metadata.name={name}")), None)
 

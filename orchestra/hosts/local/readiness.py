@@ -13,12 +13,12 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
     NODE,
-    UntypedObject,
 )
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
     from orchestra.client import Client
+    from orchestra.pb import core
 
 
 READY_SECONDS = 60.0
@@ -28,7 +28,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
     """Waits until the nodes of all agents are Ready. It raises OrchestraError after READY_SECONDS."""
     wanted = len(cluster.agents)
 
-    def ready(nodes: Mapping[str, UntypedObject]) -> bool:
+    def ready(nodes: "Mapping[str, core.Node]") -> bool:
         count = sum(is_ready(node) for node in nodes.values())
         show(f"{count} of {wanted} nodes are Ready")
         return count >= wanted
@@ -45,7 +45,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
         ) from None
 
 
-async def serving_nodes(client: "Client", cluster: LocalCluster, service: UntypedObject) -> list[str]:
+async def serving_nodes(client: "Client", cluster: LocalCluster, service: "core.Service") -> list[str]:
     """Returns the names of the nodes that answer on a Service's node ports."""
     if service.spec.externalTrafficPolicy != "Local":
         return list(cluster.agents)
@@ -58,7 +58,7 @@ async def serving_nodes(client: "Client", cluster: LocalCluster, service: Untype
 
 
 async def wait_for_node_ports(
-    cluster: LocalCluster, service: UntypedObject, nodes: Sequence[str] | None = None
+    cluster: LocalCluster, service: "core.Service", nodes: Sequence[str] | None = None
 ) -> list[tuple[str, int]]:
     """Waits until nodes, by default all, accept connections on a Service's TCP node ports.
 

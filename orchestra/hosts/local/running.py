@@ -2,16 +2,17 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias, cast
 
 from orchestra.aio.waiting import first_of
 from orchestra.client.waiting.readiness import Show, wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_node_ports
-from orchestra.objects.kinds import JOB, SERVICE, UntypedObject, kind_of
+from orchestra.objects.kinds import JOB, SERVICE, ApiObject, kind_of
 
 if TYPE_CHECKING:
     from orchestra.client import Client
+    from orchestra.pb import batch, core
 
 Step: TypeAlias = Callable[[], Awaitable[None]]
 
@@ -34,8 +35,8 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
 
 
 async def deploy(
-    client: "Client", cluster: LocalCluster, objects: Sequence[UntypedObject], show: Show, say: Show
-) -> list[UntypedObject]:
+    client: "Client", cluster: LocalCluster, objects: Sequence[ApiObject], show: Show, say: Show
+) -> "list[core.Service]":
     """Applies the objects, and waits until each is ready and each Service answers on its nodes.
 
     `show` gets lines of progress, and `say` gets lines that should stay. It returns the Services.
@@ -47,11 +48,14 @@ async def deploy(
     for obj in objects:
         answer, outcome = await client.apply(obj)
         say(f"{kind_of(answer).singular}/{answer.metadata.name} {outcome}")
-        services += [answer] * (kind_of(answer) is SERVICE)
+        if kind_of(answer) is SERVICE:
+            services.append(cast("core.Service", answer))
     for obj in objects:
-        wait = wait_for_job if kind_of(obj) is JOB else wait_for_object
-        await wait(client, obj, show, say)
-        if kind_of(obj) is SERVICE and obj.spec.selector:
+        if kind_of(obj) is JOB:
+            await wait_for_job(client, cast("batch.Job", obj), show, say)
+        else:
+            await wait_for_object(client, obj, show, say)
+        if kind_of(obj) is SERVICE and cast("core.Service", obj).spec.selector:
             kept = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
             await wait_for_node_ports(cluster, kept, await serving_nodes(client, cluster, kept))
     return services

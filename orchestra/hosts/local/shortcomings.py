@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.system import rootless
 from orchestra.client.waiting.watches import follow
-from orchestra.objects.kinds import NODE, UntypedObject
+from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.isolation import IDS_LABEL, USER_LABEL
 from orchestra.objects.pods.network import NO_RANGE, NOT_ROOT, POD_NETWORK
 from orchestra.pb import core
@@ -52,7 +52,7 @@ def _of_node(node: core.Node, why_no_ids: str) -> Iterator[str]:
             yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)
 
 
-def _is_pending(node: UntypedObject, condition: core.NodeCondition, data_dir: Path | None) -> bool:
+def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path | None) -> bool:
     """Whether a node has yet to try. In a used data directory it has the last run's condition until then."""
     said = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in said:
@@ -70,7 +70,7 @@ async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> l
     `data_dir` is the cluster's, with a folder for each agent.
     """
 
-    def have_tried(nodes: Mapping[str, UntypedObject]) -> bool:
+    def have_tried(nodes: Mapping[str, core.Node]) -> bool:
         return not any(
             _is_pending(node, each, data_dir) for node in nodes.values() for each in node.status.conditions
         )

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 import watchfiles
 
@@ -24,8 +24,11 @@ from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image
 from orchestra.images.oci.references import Reference
 from orchestra.images.workplace import workplace
-from orchestra.objects.kinds import POD, UntypedObject
+from orchestra.objects.kinds import POD
 from orchestra.objects.manifests import load_documents
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 # An editor saves in several steps.
 _QUIET_MS: Final = 50
@@ -114,7 +117,7 @@ class WatchedFolder:
             if self._outputs:
                 await asyncio.wait(self._outputs.values())
 
-    async def _announce(self, names: Names | None, service: UntypedObject) -> None:
+    async def _announce(self, names: Names | None, service: "core.Service") -> None:
         """Says the program's name under localhost once it answers there. Endless."""
         said: list[str] = []
         while names and all(line.startswith("warning") for line in said):
@@ -188,7 +191,7 @@ class WatchedFolder:
             self._image = ""
             raise
 
-    async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> UntypedObject:
+    async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> Any:
         metadata = {"name": self._name, "namespace": _NAMESPACE}
         text = json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
         loaded = load_documents(text.encode(), "--watch")
@@ -196,7 +199,7 @@ class WatchedFolder:
             raise UsageError(str(loaded.problems[0]))
         return (await self._client.apply(loaded.objects[0].obj))[0]
 
-    def _report(self, pods: Mapping[str, UntypedObject]) -> bool:
+    def _report(self, pods: "Mapping[str, core.Pod]") -> bool:
         """Says what becomes of the newest version. It returns False, so that the watch goes on."""
         runs = set()
         state = self._state

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from functools import cached_property, partial
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Generic, cast
 from weakref import WeakValueDictionary
 
 from orchestra.base.errors import NotFound
@@ -73,8 +73,7 @@ else:
     ObjectT_co = TypeVar("ObjectT_co", covariant=True)
     ObjectOrAnyT = TypeVar("ObjectOrAnyT")
 
-# Marks an annotation that does not name its message type yet. Do not add uses.
-UntypedObject: TypeAlias = Any
+
 # The prefix of all objects' keys.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.

@@ -98,10 +98,10 @@ def _rule(found: Findings, rule: flowcontrol.PolicyRulesWithSubjects, path: str)
                 found.with_kubernetes_path(name_path, f"{at}.namespace").check(
                     name_path, name, names.dns_label
                 )
-    for at, one in each(f"{path}.nonResourceRules", rule.nonResourceRules):
-        _verbs(found, one.verbs, f"{at}.verbs")
-        if wildcard_alone(found, f"{at}.nonResourceURLs", one.nonResourceURLs, "non-resource URLs"):
-            for url_path, url in each(f"{at}.nonResourceURLs", one.nonResourceURLs):
+    for at, url_rule in each(f"{path}.nonResourceRules", rule.nonResourceRules):
+        _verbs(found, url_rule.verbs, f"{at}.verbs")
+        if wildcard_alone(found, f"{at}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"):
+            for url_path, url in each(f"{at}.nonResourceURLs", url_rule.nonResourceURLs):
                 found.check(url_path, url, _url)
 
 

@@ -6,10 +6,10 @@ store_door.py and name it in conftest.py.
 
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import Any, Protocol
 
 from orchestra.client.types import ObjectList, Outcome, PatchType, Propagation, WatchEvent
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.pb import autoscaling
 
 
@@ -19,7 +19,7 @@ class Door(Protocol):
     A door may return objects that it shares with others, so a test copies an object before it changes it.
     """
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> UntypedObject: ...
+    async def get(self, kind: Kind, namespace: str, name: str) -> Any: ...
 
     async def list(
         self,
@@ -43,17 +43,15 @@ class Door(Protocol):
         bookmarks: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[WatchEvent]]: ...
 
-    async def create(self, obj: UntypedObject, *, dry_run: bool = False) -> UntypedObject: ...
+    async def create(self, obj: Any, *, dry_run: bool = False) -> Any: ...
 
-    async def update(
-        self, obj: UntypedObject, *, subresource: str = "", dry_run: bool = False
-    ) -> UntypedObject: ...
+    async def update(self, obj: Any, *, subresource: str = "", dry_run: bool = False) -> Any: ...
 
     async def patch(
         self, kind: Kind, namespace: str, name: str, patch: bytes, type: PatchType, *, dry_run: bool = False
-    ) -> UntypedObject: ...
+    ) -> Any: ...
 
-    async def apply(self, obj: UntypedObject, *, dry_run: bool = False) -> tuple[UntypedObject, Outcome]: ...
+    async def apply(self, obj: Any, *, dry_run: bool = False) -> tuple[Any, Outcome]: ...
 
     async def delete(
         self,
@@ -64,7 +62,7 @@ class Door(Protocol):
         propagation: Propagation = "Background",
         uid: str | None = None,
         dry_run: bool = False,
-    ) -> tuple[UntypedObject, bool]: ...
+    ) -> tuple[Any, bool]: ...
 
     async def delete_collection(self, kind: Kind, namespace: str = "", *, labels: str = "") -> int: ...
 

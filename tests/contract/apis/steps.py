@@ -3,11 +3,12 @@
 import itertools
 import json
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import pytest
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind, UntypedObject
+from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind
 from tests.contract.apis.door import Door
 from tests.unit.store.samples import NAMED_BY_SPEC
 
@@ -45,28 +46,28 @@ def place(kind: Kind) -> str:
     return "default" if kind.namespaced else ""
 
 
-def names(objects: Iterable[UntypedObject]) -> list[str]:
+def names(objects: Iterable[Any]) -> list[str]:
     return [obj.metadata.name for obj in objects]
 
 
-def own_labels(obj: UntypedObject) -> dict[str, str]:
+def own_labels(obj: Any) -> dict[str, str]:
     """Returns the labels without the one that the server gives to every Namespace."""
     return {key: value for key, value in obj.metadata.labels.items() if key != "kubernetes.io/metadata.name"}
 
 
-def annotated(obj: UntypedObject, **annotations: str) -> UntypedObject:
+def annotated(obj: Any, **annotations: str) -> Any:
     """Returns a copy of the object that has these annotations too."""
     copy = copy_of(obj)
     copy.metadata.annotations.update(annotations)
     return copy
 
 
-async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> UntypedObject:
+async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> Any:
     """Merges labels or annotations into a stored object."""
     return await door.patch(kind, place(kind), name, json.dumps({"metadata": metadata}).encode(), "merge")
 
 
-async def remove(door: Door, kind: Kind, name: str) -> UntypedObject:
+async def remove(door: Door, kind: Kind, name: str) -> Any:
     """Deletes an object and returns its last state. For a Namespace it also does the controller's part."""
     obj, removed = await door.delete(kind, place(kind), name)
     assert removed == (kind is not NAMESPACE), f"{kind.kind} {name}: removed is {removed}"

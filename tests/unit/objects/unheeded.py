@@ -8,7 +8,6 @@ from typing import Any
 import yaml
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.kinds import UntypedObject
 
 PATH = Path(__file__).parents[2] / "testdata" / "unheeded_kinds.yaml"
 
@@ -22,7 +21,7 @@ def manifest(kind: str) -> Any:
     return copy.deepcopy(manifests()[kind])
 
 
-def decoded(data: Any) -> UntypedObject:
+def decoded(data: Any) -> Any:
     obj, violations = from_manifest(data)
     assert violations == []
     return obj

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from orchestra.objects import kinds
-from orchestra.objects.kinds import Kind, UntypedObject
+from orchestra.objects.kinds import Kind
 from orchestra.objects.network import ranges
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
@@ -143,7 +143,7 @@ def _taint_rule(name: str, labels: Mapping[str, str]) -> resource.DeviceTaintRul
 NAMED_BY_SPEC = (kinds.CUSTOM_RESOURCE_DEFINITION, kinds.API_SERVICE)
 _VIEW = rbac.RoleRef(kind="ClusterRole", name="view")
 # Kinds with fields that a create requires, other than a template and its selector.
-MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], UntypedObject]] = {
+MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], Any]] = {
     kinds.REPLICATION_CONTROLLER: _replication_controller,
     kinds.SERVICE: lambda name, labels: service(name, **labels),
     kinds.SERVICE_CIDR: lambda name, labels: service_cidr(name, **labels),
@@ -188,7 +188,7 @@ MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], UntypedObject]] = {
 }
 
 
-def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> UntypedObject:
+def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> Any:
     made = unheeded.decoded(unheeded.manifests()[kind.kind])
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
     if kind in NAMED_BY_SPEC:
@@ -200,7 +200,7 @@ def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> UntypedObject
     return made
 
 
-def sample(kind: Kind, name: str, **labels: str) -> UntypedObject:
+def sample(kind: Kind, name: str, **labels: str) -> Any:
     """An object of the kind that can be created."""
     if kind in MAKERS:
         return MAKERS[kind](name, labels)

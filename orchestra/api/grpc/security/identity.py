@@ -8,7 +8,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.tokens import MOUNTED_SECONDS, check_terms, reviewed_request, signed_token
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, UntypedObject
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, ObjectT
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.pods.service_accounts import (
     DEFAULT,
@@ -30,6 +30,7 @@ from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.pb import core
 
 log = get_logger("access")
 
@@ -115,18 +116,18 @@ class IdentityService:
         )  # fmt: skip
         return pb.TokenResponse(token=token, expiration_seconds=seconds)
 
-    async def _node_of(self, pod: UntypedObject | None, caller: str) -> UntypedObject | None:
+    async def _node_of(self, pod: "core.Pod | None", caller: str) -> "core.Node | None":
         if pod is not None and (name := pod.spec.nodeName):
             with contextlib.suppress(NotFound):
                 return self._cached(caller, NODE, "", name) or await self._objects.get(NODE, "", name)
         return None
 
-    def _cached(self, node: str, kind: Kind, namespace: str, name: str) -> UntypedObject | None:
+    def _cached(self, node: str, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """For a node, the leader's caches are new enough: its pod has come from them."""
         hub = self._hub() if node else None
         return None if hub is None else hub.informers.of(kind).get(namespace, name)
 
-    async def _pod(self, request: pb.TokenRequest, node: str) -> UntypedObject:
+    async def _pod(self, request: pb.TokenRequest, node: str) -> "core.Pod":
         """A node gets only the tokens that a pod of its own asks for. It makes mirror pods up itself."""
         with contextlib.suppress(NotFound):
             pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
@@ -148,7 +149,7 @@ class IdentityService:
             f'"{request.service_account}"'
         )
 
-    async def _account(self, namespace: str, name: str) -> UntypedObject:
+    async def _account(self, namespace: str, name: str) -> "core.ServiceAccount":
         try:
             return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
         except NotFound:
@@ -162,13 +163,13 @@ class IdentityService:
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 
 
-def _has_default_token(pod: UntypedObject, account: UntypedObject) -> bool:
+def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
     """Whether a pod has a token without an audience. Pods of release 0.4.0 have no volume for theirs."""
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))
 
 
 def _as_in_kubernetes(
-    request: pb.TokenRequest, seconds: int, pod: UntypedObject
+    request: pb.TokenRequest, seconds: int, pod: "core.Pod | None"
 ) -> authentication.TokenRequest:
     made = authentication.TokenRequest()
     made.spec.audiences[:] = request.audiences

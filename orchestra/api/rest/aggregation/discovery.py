@@ -1,18 +1,22 @@
 """Puts aggregated APIs into discovery, beside the masters' own. Pure."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestra.api.rest.calls import Route
 from orchestra.objects.aggregation import Listed, priorities, takes_over
-from orchestra.objects.kinds import UntypedObject
 from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
+
+if TYPE_CHECKING:
+    from orchestra.pb import apiregistration
 
 # The routes of each version of each group. A version that another server has is None.
 Merged = Mapping[str, Mapping[str, Sequence[Route] | None]]
 
 
-def merged(own: Merged, services: Mapping[str, UntypedObject], only: str | None = None) -> Merged:
+def merged(
+    own: Merged, services: "Mapping[str, apiregistration.APIService]", only: str | None = None
+) -> Merged:
     """Returns all groups or only one, in the order of the APIServices' priorities."""
     groups = {name: dict(versions) for name, versions in own.items()}
     for spec in (each.spec for each in services.values() if takes_over(each)):

@@ -12,7 +12,7 @@ from orchestra.api.rest.aggregation.discovery import listed_version
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.aggregation import json_object, parse_resources
-from orchestra.objects.kinds import API_SERVICE, UntypedObject
+from orchestra.objects.kinds import API_SERVICE
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import (
     AS_AGGREGATOR,
@@ -28,6 +28,7 @@ from orchestra.store.objects.extension_client import (
 
 if TYPE_CHECKING:
     from orchestra.api.rest.openapi.aggregated import Foreign
+    from orchestra.pb import apiregistration
 
 log = get_logger("aggregation")
 
@@ -42,7 +43,7 @@ _OPENAPI_BYTES_MAX: Final = 8 << 20
 class Documents:
     """The documents of one APIService. They are fetched until it changes."""
 
-    def __init__(self, objects: ObjectStore, service: UntypedObject) -> None:
+    def __init__(self, objects: ObjectStore, service: "apiregistration.APIService") -> None:
         self.service = service
         self.root = f"apis/{service.spec.group}/{service.spec.version}"
         # Its APIVersionDiscovery. None while the server does not list its resources.
@@ -58,7 +59,7 @@ class Documents:
         self.due = asyncio.get_running_loop().time() + FIRST_SECONDS
         self._task = asyncio.create_task(self._follow(), name="aggregated", context=contextvars.Context())
 
-    def is_of(self, service: UntypedObject) -> bool:
+    def is_of(self, service: "apiregistration.APIService") -> bool:
         """Whether it is still being fetched, and for this state of the APIService or a later one."""
         asked, own = (int(each.metadata.resourceVersion) for each in (service, self.service))
         return not self._task.done() and asked <= own

@@ -1,6 +1,6 @@
 """The front proxy: passes a request on to an aggregated server in its caller's name."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
@@ -12,17 +12,21 @@ from orchestra.api.rest.calls import SILENCE_SECONDS, Call
 from orchestra.api.rest.pods.reverse_proxy import end_to_end, escaped, passed_headers, splice
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.aggregation import EXTRA_PREFIX, GROUP_HEADER, UID_HEADER, USER_HEADER
-from orchestra.objects.kinds import UntypedObject
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import User
 from orchestra.store.objects.extension_client import RemoteError, aggregated_server
+
+if TYPE_CHECKING:
+    from orchestra.pb import apiregistration
 
 # A body up to this size is read first, and a larger one is streamed.
 _WHOLE_BYTES: Final = 256 << 10
 _REDIRECTED: Final = "the backend attempted to redirect this request, which is not permitted"
 
 
-async def pass_on(call: Call, pools: Pools, service: UntypedObject, *, is_stream: bool) -> None:
+async def pass_on(
+    call: Call, pools: Pools, service: "apiregistration.APIService", *, is_stream: bool
+) -> None:
     """Streams the server's response to the client. Raises: ApiError, and ConnectionError if it breaks off."""
     request = call.request
     sending = await _sending(call)

@@ -3,7 +3,7 @@
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpResponse
@@ -20,9 +20,12 @@ from orchestra.objects.aggregation import (
     takes_over,
     why_unavailable,
 )
-from orchestra.objects.kinds import API_SERVICE, UntypedObject
+from orchestra.objects.kinds import API_SERVICE
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.pb import apiregistration
 
 _NAME: Final = re.compile(r"[-a-z0-9.]{1,320}")
 # Kubernetes sets no time limit for these subresources.
@@ -42,13 +45,15 @@ class Aggregator:
         self._recent: frozenset[str] = frozenset()
         self._recent_at = -_RECENT_SECONDS
 
-    async def services(self) -> Mapping[str, UntypedObject]:
+    async def services(self) -> "Mapping[str, apiregistration.APIService]":
         """Reads all APIServices, by name. Raises: ApiError."""
         found = {each.metadata.name: each for each in (await self._objects.list(API_SERVICE)).items}
         self._recent = frozenset(name for name, each in found.items() if is_aggregated(each))
         return found
 
-    async def find(self, group: str, version: str, *, is_served: bool = False) -> UntypedObject | None:
+    async def find(
+        self, group: str, version: str, *, is_served: bool = False
+    ) -> "apiregistration.APIService | None":
         """Returns the APIService to whose server a version of a group belongs, or None. Raises: ApiError.
 
         `is_served` says that the master has it too, so that a request should not cost another read.
@@ -69,7 +74,7 @@ class Aggregator:
             return None
         return service if takes_over(service) else None
 
-    def route(self, call: Call, service: UntypedObject, own: Handler) -> Route:
+    def route(self, call: Call, service: "apiregistration.APIService", own: Handler) -> Route:
         """Returns the route of a request that is passed on. `own` is what the master would answer it with."""
         target = call.target
         own_route = getattr(call, "route", None)
@@ -86,7 +91,7 @@ class Aggregator:
         return Route(*path, "", None, bool(target.namespace), handlers, is_stream=is_stream, rights=_selected)
 
     async def pass_on(
-        self, call: Call, service: UntypedObject, own: Handler, *, is_stream: bool = False
+        self, call: Call, service: "apiregistration.APIService", own: Handler, *, is_stream: bool = False
     ) -> HttpResponse | None:
         """Lets the server of an APIService answer a request that has passed the gate. Raises: ApiError.
 
@@ -103,7 +108,7 @@ class Aggregator:
             return await own(call)
         return None
 
-    def documents(self, services: Mapping[str, UntypedObject]) -> Mapping[str, Documents]:
+    def documents(self, services: "Mapping[str, apiregistration.APIService]") -> Mapping[str, Documents]:
         """Takes all APIServices, and returns the documents of the available ones, which it keeps current."""
         before, self._documents = self._documents, {}
         for name, service in services.items():

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import HttpRequest
@@ -14,9 +14,11 @@ from orchestra.api.rest.pods.channels import Channel, serve
 from orchestra.api.rest.pods.spdy_connection import OPEN_SECONDS, SpdyLink, choose_version, switched
 from orchestra.api.rest.pods.websockets import V4, V5, WebSocketLink, choose_protocol, is_websocket
 from orchestra.base.errors import ApiError, BadRequest
-from orchestra.objects.kinds import UntypedObject
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.pb import core
 
 # The types of SPDY's streams, in the order of a WebSocket's channels.
 _STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE = _TYPES = ("stdin", "stdout", "stderr", "error", "resize")
@@ -80,7 +82,7 @@ class Commands:
         await over(request, _Session(self._pod_streams, asked, protocol, {*wanted, _ERROR}))
 
 
-async def placed_pod(objects: ObjectStore, call: Call) -> UntypedObject:
+async def placed_pod(objects: ObjectStore, call: Call) -> "core.Pod":
     """Reads the pod of a request. Raises: NotFound, and BadRequest if it is on no node."""
     pod = await find_pod(objects, call.target.namespace, call.target.name)
     if not pod.spec.nodeName:
@@ -88,10 +90,14 @@ async def placed_pod(objects: ObjectStore, call: Call) -> UntypedObject:
     return pod
 
 
-def _takes_input(pod: UntypedObject, name: str) -> bool:
+def _takes_input(pod: "core.Pod", name: str) -> bool:
     spec = pod.spec
     ephemeral = (each.ephemeralContainerCommon for each in spec.ephemeralContainers)
-    containers = (*spec.containers, *spec.initContainers, *ephemeral)
+    containers: tuple[core.Container | core.EphemeralContainerCommon, ...] = (
+        *spec.containers,
+        *spec.initContainers,
+        *ephemeral,
+    )
     return any(each.name == name and (each.stdin or each.tty) for each in containers)
 
 

@@ -3,13 +3,14 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Any
 
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD, UntypedObject
+from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD
 from orchestra.pb import core, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
@@ -57,11 +58,11 @@ async def add_pod(objects: ObjectStore, name: str, cpu: str = "600m") -> None:
     await objects.create(pod)
 
 
-async def bound(objects: ObjectStore, name: str) -> UntypedObject:
+async def bound(objects: ObjectStore, name: str) -> Any:
     return await until(lambda: objects.get(POD, "default", name), lambda pod: pod.spec.nodeName)
 
 
-async def refused(objects: ObjectStore, name: str) -> UntypedObject:
+async def refused(objects: ObjectStore, name: str) -> Any:
     return await until(
         lambda: objects.get(POD, "default", name),
         lambda pod: any(c.reason == "Unschedulable" for c in pod.status.conditions),

@@ -13,7 +13,7 @@ import pytest
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.objects.codec import from_json, to_json
 from orchestra.objects.codec.encode import served_json
-from orchestra.objects.kinds import BY_NAME, Kind, UntypedObject
+from orchestra.objects.kinds import BY_NAME, Kind
 from orchestra.objects.patches import merge_patch
 from orchestra.pb import autoscaling
 from orchestra.store.objects import ObjectStore, WriteOptions
@@ -34,7 +34,7 @@ def sequences() -> list[Any]:
     return found
 
 
-def decoded(message: Any, data: dict[str, Any]) -> UntypedObject:
+def decoded(message: Any, data: dict[str, Any]) -> Any:
     obj, violations = from_json(message, data)
     assert not violations
     return obj

@@ -9,7 +9,7 @@ from orchestra.base.clock import ManualClock
 from orchestra.base.errors import BadRequest, Conflict
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import BY_NAME, CONFIG_MAP, DEPLOYMENT, POD, UntypedObject
+from orchestra.objects.kinds import BY_NAME, CONFIG_MAP, DEPLOYMENT, POD
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
@@ -36,23 +36,23 @@ def deployment(
     )
 
 
-def message(data: dict[str, Any]) -> UntypedObject:
+def message(data: dict[str, Any]) -> Any:
     return from_manifest(data)[0]
 
 
-async def apply(objects: ObjectStore, manager: str, body: dict[str, Any], **more: Any) -> UntypedObject:
+async def apply(objects: ObjectStore, manager: str, body: dict[str, Any], **more: Any) -> Any:
     kind, how = BY_NAME[body["kind"]], WriteOptions(manager)
     return (await objects.server_apply(kind, "default", "a", body, how=how, **{"force": False, **more}))[0]
 
 
-def managers(obj: UntypedObject) -> list[str]:
+def managers(obj: Any) -> list[str]:
     return [entry.manager for entry in public(obj).metadata.managedFields]
 
 
 async def test_a_controller_takes_what_it_changes_and_keeps_what_it_adds(objects: ObjectStore) -> None:
     await apply(objects, "ci", deployment(CONTAINER, {"annotations": {"mine": "1"}}, replicas=2))
 
-    def change(obj: UntypedObject) -> None:
+    def change(obj: Any) -> None:
         obj.spec.replicas = 5
         obj.metadata.annotations["revision"] = "1"
 
@@ -67,8 +67,8 @@ async def test_a_controller_takes_what_it_changes_and_keeps_what_it_adds(objects
 
 
 async def test_an_agents_status_has_an_owner_only_beside_a_clients(objects: ObjectStore) -> None:
-    async def report(type_: str, text: str) -> UntypedObject:
-        def change(pod: UntypedObject) -> None:
+    async def report(type_: str, text: str) -> Any:
+        def change(pod: Any) -> None:
             pod.status.conditions.add(type=type_, status="True")
             pod.status.message = text
 
