@@ -5,7 +5,7 @@ from pathlib import Path
 
 from orchestra_agent.network.kernel import netns
 
-_MACHINE = netns.current()
+_MACHINE = netns.open_current()
 _CAP_SYS_ADMIN = 21
 
 

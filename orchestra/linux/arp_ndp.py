@@ -33,12 +33,12 @@ class Frame:
 
     ether_type: int
     # The hardware address of the receiver.
-    to: bytes
+    destination_mac: bytes
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class AddressQuery:
     """An ARP request or a neighbour solicitation, in which a neighbour asks who has an address."""
 
     # The IP address that is asked for.
@@ -49,7 +49,7 @@ class Question:
     mac: bytes
 
 
-def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | None:
+def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | None:
     """Decodes an ARP request or a neighbour solicitation, and returns None for anything else.
 
     `mac` is the source address of the frame.
@@ -59,7 +59,7 @@ def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | N
         target = payload[24:28]
         # A request for the sender's own address is an announcement.
         asks = len(payload) >= 28 and payload.startswith(_ARP_REQUEST) and source != target
-        return Question(target, source, payload[8:14]) if asks else None
+        return AddressQuery(target, source, payload[8:14]) if asks else None
     length = int.from_bytes(payload[4:6])
     message = payload[40 : 40 + length]
     if (
@@ -70,21 +70,21 @@ def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | N
         or _checksum(payload[8:40], message)
     ):
         return None
-    return Question(message[8:24], payload[8:24], mac)
+    return AddressQuery(message[8:24], payload[8:24], mac)
 
 
-def answer(question: Question, mac: bytes) -> Frame:
+def reply_frame(question: AddressQuery, mac: bytes) -> Frame:
     """Returns the frame that tells the asking neighbour that the address is at `mac`."""
     if len(question.target) == 4:
         return Frame(ARP, question.mac, _ARP_REPLY + mac + question.target + question.mac + question.source)
     if not any(question.source):
         # Duplicate address detection: the neighbour has no address yet.
-        return announcement(question.target, mac)
+        return announcement_frame(question.target, mac)
     flags = _SOLICITED | _OVERRIDE
     return Frame(IPV6, question.mac, _neighbour_advertisement(question.target, mac, question.source, flags))
 
 
-def announcement(address: bytes, mac: bytes) -> Frame:
+def announcement_frame(address: bytes, mac: bytes) -> Frame:
     """Returns the frame that tells all neighbours that the address has moved to `mac`.
 
     It is a gratuitous ARP request or an unsolicited neighbour advertisement.
@@ -94,7 +94,7 @@ def announcement(address: bytes, mac: bytes) -> Frame:
     return Frame(IPV6, _ALL_NODES_MAC, _neighbour_advertisement(address, mac, _ALL_NODES, _OVERRIDE))
 
 
-def probe(address: bytes, mac: bytes) -> Frame:
+def probe_frame(address: bytes, mac: bytes) -> Frame:
     """Returns the frame that asks whether any neighbour has the address, and changes nobody's cache.
 
     It is an ARP probe, or the neighbour solicitation of duplicate address detection.
@@ -106,7 +106,7 @@ def probe(address: bytes, mac: bytes) -> Frame:
     return Frame(IPV6, b"\x33\x33" + group[-4:], _icmpv6_packet(bytes(16), group, message))
 
 
-def answered_address(ether_type: int, payload: bytes) -> bytes | None:
+def address_in_reply(ether_type: int, payload: bytes) -> bytes | None:
     """Returns the address that an ARP reply or a neighbour advertisement is about, or else None."""
     if ether_type == ARP:
         return payload[14:18] if payload.startswith(_ARP_REPLY) else None

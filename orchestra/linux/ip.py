@@ -3,7 +3,7 @@
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 Ip = IPv4Address | IPv6Address
-Range = IPv4Network | IPv6Network
+IpNetwork = IPv4Network | IPv6Network
 
 
 def checksum(data: bytes) -> int:

@@ -32,7 +32,7 @@ _ANSWER_MARKS: Final = {
 }
 
 
-class MachineAddress:
+class LocalVirtualIp:
     """One virtual IP on this machine. No method blocks on the network, and all raise OSError."""
 
     def __init__(self, ip: Ip) -> None:
@@ -48,7 +48,7 @@ class MachineAddress:
             raise OrchestraError("--virtual-ip needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW")
         self.remove()
         with Rtnetlink() as kernel:
-            hop = kernel.hop_to(self.ip)
+            hop = kernel.next_hop(self.ip)
         if hop is not None and hop.kind != rtnetlink.UNICAST:
             raise OrchestraError(
                 f"--virtual-ip: {self.ip} is this machine's own or broadcast address: choose an unused one"
@@ -57,7 +57,7 @@ class MachineAddress:
     def find_link(self) -> Link | None:
         """Returns the Ethernet interface in whose network the address lies, while the machine lacks it."""
         with Rtnetlink() as kernel:
-            hop = kernel.hop_to(self.ip)
+            hop = kernel.next_hop(self.ip)
             if hop is None or hop.kind != rtnetlink.UNICAST or not hop.is_direct:
                 return None
             link = kernel.link(hop.link)
@@ -65,7 +65,7 @@ class MachineAddress:
 
     async def find_other_owner(self, link: Link) -> str:
         """Probes the link. Returns the MAC address of another machine that has the address, or ""."""
-        frame = arp_ndp.probe(self.ip.packed, link.mac)
+        frame = arp_ndp.probe_frame(self.ip.packed, link.mac)
         offset, mark = _ANSWER_MARKS[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
             steps = [
@@ -77,26 +77,26 @@ class MachineAddress:
             attach_filter(prober, steps)
             prober.bind((link.name, frame.ether_type))
             for _ in range(_PROBES):
-                prober.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.to))
+                prober.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.destination_mac))
                 await asyncio.sleep(_PROBE_SECONDS)
                 with contextlib.suppress(BlockingIOError):
                     for _ in range(_ANSWERS_MAX):
                         payload, (*_, mac) = prober.recvfrom(_ANSWER_BYTES)
-                        if arp_ndp.answered_address(frame.ether_type, payload) == self.ip.packed:
+                        if arp_ndp.address_in_reply(frame.ether_type, payload) == self.ip.packed:
                             return str(mac.hex(":"))
         return ""
 
     def assign(self, link: Link, lifetime_seconds: int) -> None:
         """Adds the address to an interface, or renews its lifetime there."""
         with Rtnetlink() as kernel:
-            kernel.set_virtual_ip(link.number, self.ip, lifetime_seconds)
+            kernel.set_virtual_ip(link.ifindex, self.ip, lifetime_seconds)
 
     def announce(self, link: Link) -> None:
         """Sends a gratuitous ARP request or an unsolicited neighbour advertisement."""
-        frame = arp_ndp.announcement(self.ip.packed, link.mac)
+        frame = arp_ndp.announcement_frame(self.ip.packed, link.mac)
         # With the protocol 0 the socket receives nothing.
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as sender:
-            sender.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.to))
+            sender.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.destination_mac))
 
     def remove(self) -> None:
         """Takes the address off the machine, if `assign` has put it there."""

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
 
-from orchestra.linux.socket_filter import Step, attach_filter
+from orchestra.linux.socket_filter import Instruction, attach_filter
 
 ROUTE: Final = 0
 SOCK_DIAG: Final = 4
@@ -52,7 +52,7 @@ _NO_ENOBUFS = 5
 Request = tuple[int, int, bytes]
 
 
-def attribute(kind: int, value: bytes | str | int) -> bytes:
+def encode_attribute(kind: int, value: bytes | str | int) -> bytes:
     """Encodes one attribute. A number takes 32 bits, in the machine's byte order."""
     if isinstance(value, int):
         value = struct.pack("=I", value)
@@ -61,12 +61,12 @@ def attribute(kind: int, value: bytes | str | int) -> bytes:
     return _ATTRIBUTE.pack(4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def attributes(data: bytes, at: int = 0) -> dict[int, bytes]:
+def decode_attributes(data: bytes, at: int = 0) -> dict[int, bytes]:
     """Decodes the attributes that begin at the offset `at`, and returns their values by type."""
-    return dict(listed(data, at))
+    return dict(iter_attributes(data, at))
 
 
-def listed(data: bytes, at: int = 0) -> Iterator[tuple[int, bytes]]:
+def iter_attributes(data: bytes, at: int = 0) -> Iterator[tuple[int, bytes]]:
     """Yields the type and the value of each attribute, for lists in which types repeat."""
     while at + 4 <= len(data):
         size, kind = _ATTRIBUTE.unpack_from(data, at)
@@ -102,11 +102,11 @@ class Netlink:
         self._socket.close()
 
     @property
-    def port(self) -> int:
+    def port_id(self) -> int:
         """The number by which notifications name this socket as their cause. It is 0 before any request."""
         return int(self._socket.getsockname()[0])
 
-    def make_room(self, size: int) -> int:
+    def grow_send_buffer(self, size: int) -> int:
         """Tries to let the socket send so many bytes at once, and returns how many it can."""
         if size > self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES:
             try:
@@ -119,26 +119,26 @@ class Netlink:
         """Returns the socket's descriptor."""
         return self._socket.fileno()
 
-    def listen(self, size: int) -> None:
-        """Prepares for `arrived`, after which `ask` does not work. What exceeds `size` bytes is lost."""
+    def start_receiving(self, size: int) -> None:
+        """Prepares for `receive_pending`."""
         self._socket.setblocking(False)
         self._socket.setsockopt(_SOL_NETLINK, _NO_ENOBUFS, 1)
         _set_receive_buffer(self._socket, size)
 
-    def arrived(self, limit: int) -> Iterator[tuple[int, bytes]]:
+    def receive_pending(self, limit: int) -> Iterator[tuple[int, bytes]]:
         """Yields the type and the body of up to `limit` waiting datagrams of one message each."""
         for _ in range(limit):
             try:
                 datagram = self._socket.recv(_NOTIFICATION_BYTES)
             except BlockingIOError:
                 return
-            yield kind_of(datagram), datagram[_HEADER.size :]
+            yield message_type(datagram), datagram[_HEADER.size :]
 
-    def tell(self, kind: int, body: bytes) -> None:
+    def send(self, kind: int, body: bytes) -> None:
         """Sends a request, and waits for no answer."""
         self._socket.send(self._message(kind, 0, body))
 
-    def ask_at_once(self, begin: Request, requests: Sequence[Request], end: Request) -> None:
+    def request_batch(self, begin: Request, requests: Sequence[Request], end: Request) -> None:
         """Sends requests that have no answers in one datagram, between two messages that frame them."""
         self._sequence += 1
         kind, flags, body = requests[-1]
@@ -147,11 +147,11 @@ class Netlink:
         self._socket.send(b"".join(self._message(*each) for each in whole))
         list(self._read())
 
-    def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
+    def request(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
         """Sends a request, and returns the bodies of all its answers."""
-        return list(self.answers(kind, body, flags))
+        return list(self.iter_replies(kind, body, flags))
 
-    def answers(self, kind: int, body: bytes, flags: int = 0) -> Iterator[bytes]:
+    def iter_replies(self, kind: int, body: bytes, flags: int = 0) -> Iterator[bytes]:
         """Sends a request, and yields the bodies of its answers one by one, which suits long dumps."""
         self._sequence += 1
         self._socket.send(self._message(kind, flags | _ACK, body))
@@ -182,7 +182,7 @@ def notifications(
     protocol: int,
     groups: int,
     notified: Callable[[bytes], None],
-    steps: Sequence[Step] = (),
+    steps: Sequence[Instruction] = (),
     *,
     make_socket: Callable[[int, int, int], socket.socket] = socket.socket,
 ) -> Iterator[Callable[[], None]]:
@@ -216,11 +216,11 @@ def notifications(
             loop.remove_reader(link.fileno())
 
 
-def kind_of(datagram: bytes) -> int:
+def message_type(datagram: bytes) -> int:
     """Returns the type of a datagram's first message, or 0 for b""."""
     return int.from_bytes(datagram[4:6], sys.byteorder)
 
 
-def sender_of(notification: bytes) -> int:
+def sender_port_id(notification: bytes) -> int:
     """Returns the port of the netlink socket whose request has caused a notification."""
     return int.from_bytes(notification[12:16], sys.byteorder)

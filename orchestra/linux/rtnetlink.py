@@ -11,15 +11,15 @@ import sys
 from ipaddress import ip_address, ip_network
 from typing import ClassVar, Final, NamedTuple
 
-from orchestra.linux.ip import Ip, Range
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.netlink import (
     CREATE,
     CREATE_OR_REPLACE,
     DUMP,
     Netlink,
-    attribute,
-    attributes,
-    kind_of,
+    decode_attributes,
+    encode_attribute,
+    message_type,
 )
 from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN
 
@@ -36,7 +36,7 @@ BLACKHOLE = 6
 MAIN_TABLE = 254
 LOCAL_TABLE = 255
 # Marks the routes that agents make: `ip route show proto 79`.
-OUR_PROTOCOL: Final = 79
+ORCHESTRA_PROTOCOL: Final = 79
 
 _NEWLINK = 16
 _DELLINK = 17
@@ -103,7 +103,7 @@ _ROUTE: Final = struct.Struct("=BBxxBBBBI")
 _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
 # A filter for notifications that leaves out what ARP and NDP learn all the time.
-WITHOUT_ARP: Final = (
+SKIP_LEARNED_NEIGHBOURS: Final = (
     (LOAD_HALF, 0, 0, 4),
     (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
     (LOAD_HALF, 0, 0, 24),
@@ -116,7 +116,7 @@ WITHOUT_ARP: Final = (
 class Link(NamedTuple):
     """A network device."""
 
-    number: int
+    ifindex: int
     name: str
     mtu: int
     mac: bytes
@@ -139,7 +139,7 @@ class Neighbour(NamedTuple):
 class Route(NamedTuple):
     """An entry of a routing table."""
 
-    to: Range
+    to: IpNetwork
     # The number of the outgoing device; 0 for none.
     link: int = 0
     via: Ip | None = None
@@ -148,12 +148,12 @@ class Route(NamedTuple):
     metric: int = 0
     kind: int = UNICAST
     table: int = MAIN_TABLE
-    protocol: int = OUR_PROTOCOL
+    protocol: int = ORCHESTRA_PROTOCOL
     # The size of the largest packet; 0 for the device's MTU.
     mtu: int = 0
 
 
-class Hop(NamedTuple):
+class NextHop(NamedTuple):
     """The start of the way to an address."""
 
     kind: int
@@ -162,20 +162,20 @@ class Hop(NamedTuple):
     is_direct: bool
 
 
-def family_of(ip: Ip | Range) -> int:
+def family_of(ip: Ip | IpNetwork) -> int:
     """Returns the socket family of an address or a range: AF_INET or AF_INET6."""
     return socket.AF_INET if ip.version == 4 else socket.AF_INET6
 
 
 def link_of_neighbour(notification: bytes) -> int | None:
     """Returns the number of the device whose neighbour has changed, or None for any other notification."""
-    is_neighbour = kind_of(notification) in (_NEWNEIGH, _DELNEIGH)
+    is_neighbour = message_type(notification) in (_NEWNEIGH, _DELNEIGH)
     return int.from_bytes(notification[20:24], sys.byteorder) if is_neighbour else None
 
 
 def is_about_virtual_ip(notification: bytes) -> bool:
     """Whether a notification is of a master that renews its virtual IP, as it does twice a second."""
-    return kind_of(notification) == _NEWADDR and _is_virtual_ip(notification[_NETLINK_HEADER_BYTES:])
+    return message_type(notification) == _NEWADDR and _is_virtual_ip(notification[_NETLINK_HEADER_BYTES:])
 
 
 def _is_virtual_ip(body: bytes) -> bool:
@@ -198,12 +198,12 @@ class Rtnetlink(Netlink):
 
     def links(self) -> list[Link]:
         """All devices."""
-        return [_link(body) for body in self.answers(_GETLINK, bytes(_LINK.size), DUMP)]
+        return [_link(body) for body in self.iter_replies(_GETLINK, bytes(_LINK.size), DUMP)]
 
     def link(self, which: str | int) -> Link:
         """A device by name or number."""
         body = _named(which) if isinstance(which, str) else _LINK.pack(0, which, 0, 0)
-        return _link(self.ask(_GETLINK, body)[0])
+        return _link(self.request(_GETLINK, body)[0])
 
     def add_bridge(self, name: str) -> None:
         """Makes a bridge without ports."""
@@ -215,9 +215,12 @@ class Rtnetlink(Netlink):
         `ends` has the name and the MAC address of each end, in that order.
         """
         here, there = (
-            _named(name) + attribute(_IFLA_ADDRESS, mac) + attribute(_IFLA_MTU, mtu) for name, mac in ends
+            _named(name) + encode_attribute(_IFLA_ADDRESS, mac) + encode_attribute(_IFLA_MTU, mtu)
+            for name, mac in ends
         )
-        self._add_link(here, "veth", attribute(_VETH_PEER, there + attribute(_IFLA_NET_NS_FD, namespace)))
+        self._add_link(
+            here, "veth", encode_attribute(_VETH_PEER, there + encode_attribute(_IFLA_NET_NS_FD, namespace))
+        )
 
     def add_vxlan(
         self, name: str, mac: bytes, vni: int, local: Ip, port: int, *, one_flow: bool = False
@@ -226,25 +229,25 @@ class Rtnetlink(Netlink):
 
         With `one_flow` all packets have the same source port.
         """
-        data = attribute(_VXLAN_ID, vni) + attribute(_VXLAN_LEARNING, b"\0")
-        data += attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
-        data += attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
+        data = encode_attribute(_VXLAN_ID, vni) + encode_attribute(_VXLAN_LEARNING, b"\0")
+        data += encode_attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
+        data += encode_attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
         if one_flow:
-            data += attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
-        self._add_link(_named(name) + attribute(_IFLA_ADDRESS, mac), "vxlan", data)
+            data += encode_attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
+        self._add_link(_named(name) + encode_attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 
     def _add_link(self, head: bytes, kind: str, data: bytes) -> None:
-        info = attribute(_INFO_KIND, kind) + (attribute(_INFO_DATA, data) if data else b"")
-        self.ask(_NEWLINK, head + attribute(_IFLA_LINKINFO, info), CREATE)
+        info = encode_attribute(_INFO_KIND, kind) + (encode_attribute(_INFO_DATA, data) if data else b"")
+        self.request(_NEWLINK, head + encode_attribute(_IFLA_LINKINFO, info), CREATE)
 
     def set_up(self, link: int, *, mtu: int = 0, mac: bytes = b"") -> None:
         """Switches a device on."""
-        body = _LINK.pack(0, link, _IFF_UP, _IFF_UP) + (attribute(_IFLA_MTU, mtu) if mtu else b"")
-        self.ask(_SETLINK, body + (attribute(_IFLA_ADDRESS, mac) if mac else b""))
+        body = _LINK.pack(0, link, _IFF_UP, _IFF_UP) + (encode_attribute(_IFLA_MTU, mtu) if mtu else b"")
+        self.request(_SETLINK, body + (encode_attribute(_IFLA_ADDRESS, mac) if mac else b""))
 
     def set_alias(self, link: int, alias: str) -> None:
         """Gives a device a description."""
-        self.ask(_SETLINK, _LINK.pack(0, link, 0, 0) + attribute(_IFLA_IFALIAS, alias))
+        self.request(_SETLINK, _LINK.pack(0, link, 0, 0) + encode_attribute(_IFLA_IFALIAS, alias))
 
     def delete_link(self, name: str) -> None:
         """Deletes a device with its addresses and routes. The kernel takes tens of milliseconds."""
@@ -253,29 +256,32 @@ class Rtnetlink(Netlink):
     def add_address(self, link: int, ip: Ip) -> None:
         """Gives a device a single address, which works at once."""
         head = _ADDRESS.pack(family_of(ip), ip.max_prefixlen, _IFA_F_NODAD * (ip.version == 6), link)
-        self.ask(_NEWADDR, head + attribute(_IFA_LOCAL, ip.packed), CREATE_OR_REPLACE)
+        self.request(_NEWADDR, head + encode_attribute(_IFA_LOCAL, ip.packed), CREATE_OR_REPLACE)
 
     def set_virtual_ip(self, link: int, ip: Ip, lifetime_seconds: int) -> None:
         """Adds or renews a single address that the kernel removes after its lifetime.
 
         It is deprecated from the start, so that the machine's own connections do not come from it.
         """
-        body = _ADDRESS.pack(family_of(ip), ip.max_prefixlen, 0, link) + attribute(_IFA_LOCAL, ip.packed)
-        body += attribute(_IFA_CACHEINFO, struct.pack("=II8x", 0, lifetime_seconds))
+        body = _ADDRESS.pack(family_of(ip), ip.max_prefixlen, 0, link) + encode_attribute(
+            _IFA_LOCAL, ip.packed
+        )
+        body += encode_attribute(_IFA_CACHEINFO, struct.pack("=II8x", 0, lifetime_seconds))
         if ip.version == 6:
-            body += attribute(_IFA_FLAGS, _IFA_F_NODAD | _IFA_F_NOPREFIXROUTE)
-        self.ask(_NEWADDR, body, CREATE_OR_REPLACE)
+            body += encode_attribute(_IFA_FLAGS, _IFA_F_NODAD | _IFA_F_NOPREFIXROUTE)
+        self.request(_NEWADDR, body, CREATE_OR_REPLACE)
 
     def delete_virtual_ip(self, ip: Ip) -> None:
         """Undoes `set_virtual_ip`. The same address stays if something else has added it."""
-        for body in self.ask(_GETADDR, _ADDRESS.pack(family_of(ip), 0, 0, 0), DUMP):
-            if attributes(body, _ADDRESS.size).get(_IFA_ADDRESS) == ip.packed and _is_virtual_ip(body):
-                self._delete(_DELADDR, body[: _ADDRESS.size] + attribute(_IFA_LOCAL, ip.packed))
+        for body in self.request(_GETADDR, _ADDRESS.pack(family_of(ip), 0, 0, 0), DUMP):
+            if decode_attributes(body, _ADDRESS.size).get(_IFA_ADDRESS) == ip.packed and _is_virtual_ip(body):
+                self._delete(_DELADDR, body[: _ADDRESS.size] + encode_attribute(_IFA_LOCAL, ip.packed))
 
-    def not_forwarding(self) -> set[int]:
+    def links_without_forwarding(self) -> set[int]:
         """The numbers of the devices whose IPv4 packets the kernel does not forward."""
         found = (
-            attributes(body, 4) for body in self.answers(_GETNETCONF, bytes((socket.AF_INET, 0, 0, 0)), DUMP)
+            decode_attributes(body, 4)
+            for body in self.iter_replies(_GETNETCONF, bytes((socket.AF_INET, 0, 0, 0)), DUMP)
         )
         return {_number(each, _NETCONF_IFINDEX) for each in found if not _number(each, _NETCONF_FORWARDING)}
 
@@ -283,29 +289,29 @@ class Rtnetlink(Netlink):
 
     def routes(self) -> list[Route]:
         """The routes of all tables."""
-        bodies = self.answers(_GETROUTE, bytes(_ROUTE.size), DUMP)
+        bodies = self.iter_replies(_GETROUTE, bytes(_ROUTE.size), DUMP)
         known = Rtnetlink._last_routes
         families = (socket.AF_INET, socket.AF_INET6)
         found = {body: known.get(body) or _route(body) for body in bodies if body[0] in families}
         Rtnetlink._last_routes = found
         return list(found.values())
 
-    def hop_to(self, ip: Ip) -> Hop | None:
+    def next_hop(self, ip: Ip) -> NextHop | None:
         """Returns where a packet to an address would go first, or None if there is no route."""
         head = _ROUTE.pack(family_of(ip), ip.max_prefixlen, 0, 0, 0, 0, 0)
         try:
-            body = self.ask(_GETROUTE, head + attribute(_RTA_DST, ip.packed))[0]
+            body = self.request(_GETROUTE, head + encode_attribute(_RTA_DST, ip.packed))[0]
         except OSError as error:
             # No route, or one of the kinds unreachable, prohibit and blackhole.
             if error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EINVAL):
                 return None
             raise
-        found = attributes(body, _ROUTE.size)
-        return Hop(_ROUTE.unpack_from(body)[5], _number(found, _RTA_OIF), _RTA_GATEWAY not in found)
+        found = decode_attributes(body, _ROUTE.size)
+        return NextHop(_ROUTE.unpack_from(body)[5], _number(found, _RTA_OIF), _RTA_GATEWAY not in found)
 
     def set_route(self, route: Route) -> None:
         """Adds a route, in place of one with the same destination and metric."""
-        self.ask(_NEWROUTE, _route_body(route), CREATE_OR_REPLACE)
+        self.request(_NEWROUTE, _route_body(route), CREATE_OR_REPLACE)
 
     def delete_route(self, route: Route) -> None:
         """Deletes a route."""
@@ -317,9 +323,9 @@ class Rtnetlink(Netlink):
         """The permanent entries of all devices."""
         found = set()
         for wanted in (socket.AF_UNSPEC, socket.AF_BRIDGE):
-            for body in self.answers(_GETNEIGH, _NEIGHBOUR.pack(wanted, 0, 0, 0), DUMP):
+            for body in self.iter_replies(_GETNEIGH, _NEIGHBOUR.pack(wanted, 0, 0, 0), DUMP):
                 family, link, state, _ = _NEIGHBOUR.unpack_from(body)
-                values = attributes(body, _NEIGHBOUR.size) if state & _NUD_PERMANENT else {}
+                values = decode_attributes(body, _NEIGHBOUR.size) if state & _NUD_PERMANENT else {}
                 if len(values.get(_NDA_DST, b"")) in (4, 16):
                     vni = _number(values, _NDA_VNI) if family == socket.AF_BRIDGE else None
                     found.add(
@@ -329,7 +335,7 @@ class Rtnetlink(Netlink):
 
     def set_neighbour(self, neighbour: Neighbour) -> None:
         """Adds or replaces an entry, so that the kernel never asks."""
-        self.ask(_NEWNEIGH, _neighbour_body(neighbour), CREATE_OR_REPLACE)
+        self.request(_NEWNEIGH, _neighbour_body(neighbour), CREATE_OR_REPLACE)
 
     def delete_neighbour(self, neighbour: Neighbour) -> None:
         """Undoes `set_neighbour`."""
@@ -337,14 +343,14 @@ class Rtnetlink(Netlink):
 
     def _delete(self, kind: int, body: bytes) -> None:
         try:
-            self.ask(kind, body)
+            self.request(kind, body)
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL):
                 raise
 
 
 def _named(name: str) -> bytes:
-    return bytes(_LINK.size) + attribute(_IFLA_IFNAME, name)
+    return bytes(_LINK.size) + encode_attribute(_IFLA_IFNAME, name)
 
 
 def _number(found: dict[int, bytes], kind: int) -> int:
@@ -353,7 +359,7 @@ def _number(found: dict[int, bytes], kind: int) -> int:
 
 def _link(body: bytes) -> Link:
     hardware, number, flags, _ = _LINK.unpack_from(body)
-    found = attributes(body, _LINK.size)
+    found = decode_attributes(body, _LINK.size)
     name, alias = (os.fsdecode(found.get(kind, b"").rstrip(b"\0")) for kind in (_IFLA_IFNAME, _IFLA_IFALIAS))
     is_ethernet = hardware == _ARPHRD_ETHER and not flags & _IFF_NOARP
     return Link(
@@ -369,10 +375,10 @@ def _link(body: bytes) -> Link:
 
 def _route(body: bytes) -> Route:
     family, prefix, table, protocol, _, kind, _ = _ROUTE.unpack_from(body)
-    found = attributes(body, _ROUTE.size)
+    found = decode_attributes(body, _ROUTE.size)
     to = ip_network((found.get(_RTA_DST, bytes(4 if family == socket.AF_INET else 16)), prefix), strict=False)
     via, source = (ip_address(found[at]) if at in found else None for at in (_RTA_GATEWAY, _RTA_PREFSRC))
-    mtu = _number(attributes(found[_RTA_METRICS]), _RTAX_MTU) if _RTA_METRICS in found else 0
+    mtu = _number(decode_attributes(found[_RTA_METRICS]), _RTAX_MTU) if _RTA_METRICS in found else 0
     return Route(
         to, _number(found, _RTA_OIF), via, source, _number(found, _RTA_PRIORITY), kind, table, protocol, mtu
     )
@@ -383,25 +389,28 @@ def _route_body(route: Route) -> bytes:
     flags = _RTNH_F_ONLINK if route.via is not None else 0
     to = route.to
     body = _ROUTE.pack(family_of(to), to.prefixlen, route.table, route.protocol, scope, route.kind, flags)
-    body += attribute(_RTA_DST, to.network_address.packed) + attribute(_RTA_PRIORITY, route.metric)
+    body += encode_attribute(_RTA_DST, to.network_address.packed) + encode_attribute(
+        _RTA_PRIORITY, route.metric
+    )
     if route.kind in (UNICAST, LOCAL):
-        body += attribute(_RTA_OIF, route.link)
+        body += encode_attribute(_RTA_OIF, route.link)
     for kind, ip in ((_RTA_GATEWAY, route.via), (_RTA_PREFSRC, route.source)):
         if ip is not None:
-            body += attribute(kind, ip.packed)
+            body += encode_attribute(kind, ip.packed)
     if route.mtu:
         # Only a locked MTU holds for forwarded packets.
-        body += attribute(
-            _RTA_METRICS, attribute(_RTAX_LOCK, 1 << _RTAX_MTU) + attribute(_RTAX_MTU, route.mtu)
+        body += encode_attribute(
+            _RTA_METRICS,
+            encode_attribute(_RTAX_LOCK, 1 << _RTAX_MTU) + encode_attribute(_RTAX_MTU, route.mtu),
         )
     return body
 
 
 def _neighbour_body(neighbour: Neighbour) -> bytes:
     link, ip, mac, vni = neighbour
-    body = attribute(_NDA_DST, ip.packed) + attribute(_NDA_LLADDR, mac)
+    body = encode_attribute(_NDA_DST, ip.packed) + encode_attribute(_NDA_LLADDR, mac)
     if vni is None:
         return _NEIGHBOUR.pack(family_of(ip), link, _NUD_PERMANENT, 0) + body
     # The kernel lists no identifier where it is the device's own.
-    body += attribute(_NDA_VNI, vni) if vni else b""
+    body += encode_attribute(_NDA_VNI, vni) if vni else b""
     return _NEIGHBOUR.pack(socket.AF_BRIDGE, link, _NUD_PERMANENT, _NTF_SELF) + body

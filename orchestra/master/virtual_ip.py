@@ -22,7 +22,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.system.process_sockets import duplicate, endpoint_of, tcp_connections
-from orchestra.linux.machine_address import MachineAddress
+from orchestra.linux.machine_address import LocalVirtualIp
 from orchestra.linux.rtnetlink import Link
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
@@ -68,7 +68,7 @@ class VirtualIp:
     """
 
     def __init__(
-        self, address: MachineAddress, store: Store, candidate: str, problem: Callable[[], str]
+        self, address: LocalVirtualIp, store: Store, candidate: str, problem: Callable[[], str]
     ) -> None:
         self._address = address
         self._store = store
@@ -203,7 +203,7 @@ def _close_connections(ip: IPv4Address | IPv6Address) -> None:
 def prepare_machine(settings: MasterSettings) -> None:
     """Checks that this machine can have the addresses, before the store opens. Raises: OrchestraError."""
     for text in settings.virtual_ips:
-        MachineAddress(ip_address(text)).prepare()
+        LocalVirtualIp(ip_address(text)).prepare()
 
 
 async def start_virtual_ips(parts: MasterParts) -> None:
@@ -216,7 +216,7 @@ async def start_virtual_ips(parts: MasterParts) -> None:
             raise OrchestraError(f"--virtual-ip: {text} is the address of a master: choose an unused one")
         if not is_wildcard(settings.listen):
             await _listen(parts, text)
-        address = MachineAddress(ip_address(text))
+        address = LocalVirtualIp(ip_address(text))
         election = VirtualIp(address, backend.store, candidate, lambda: backend.contact.problem)
         parts.supervisor.start(f"virtual-ip/{text}", election.run)
 

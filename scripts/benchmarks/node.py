@@ -9,7 +9,7 @@ from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
-from orchestra_agent.network.prerequisites import missing_privilege
+from orchestra_agent.network.prerequisites import check_agent
 from orchestra_agent.runtime.contract import ContainerSpec, SandboxSpec
 from orchestra_agent.runtime.local import LocalRuntime
 from scripts.benchmarks import anchors
@@ -38,7 +38,7 @@ async def spawn_ms() -> list[Figure]:
         place = Path(directory)
         runtime = await LocalRuntime.open(place)
         await runtime.recover()
-        own_network = not missing_privilege("auto", runtime.isolation)
+        own_network = not check_agent("auto", runtime.isolation)
 
         async def start(number: int, *argv: str) -> None:
             pod = f"pod-{number}"

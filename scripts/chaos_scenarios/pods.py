@@ -12,7 +12,7 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
-from orchestra_agent.network.addressing.layout import PODS
+from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX
 from orchestra_agent.runtime.spawner import process_tags
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.network import Network
@@ -139,9 +139,9 @@ async def check_addresses(client: Client, network: Network, seconds: float) -> l
             with network.entered(name), Rtnetlink() as kernel:
                 routed = {route.link: str(route.to[0]) for route in kernel.routes()}
                 links = [
-                    routed.get(each.number, each.name)
+                    routed.get(each.ifindex, each.name)
                     for each in kernel.links()
-                    if each.name.startswith(PODS)
+                    if each.name.startswith(POD_DEVICE_PREFIX)
                 ]
             wanted = [pod.status.podIP for pod in found if pod.spec.nodeName == name]
             if sorted(links) != sorted(wanted):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
@@ -33,6 +33,6 @@ def remove_network(data_dir: Path) -> None:
     files = SpawnerFiles(data_dir)
     try:
         if files.tag.exists() or files.tag_copy.exists():
-            devices.remove(Names(files.node_tag()))
+            devices.remove(KernelNames(files.node_tag()))
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

@@ -115,7 +115,7 @@ class Parts:
             lambda: self.reporter.connected,
         )
         self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
-        self.ports.on_claims = self.network.health_ports.yield_to
+        self.ports.on_host_ports_changed = self.network.health_ports.yield_to
         self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
         backoff = BackoffPlan(

@@ -11,7 +11,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.node.data_dir import NETWORK_FILE, locked
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.launcher import SpawnerFiles
@@ -53,7 +53,7 @@ def plan_reset(data_dir: Path) -> list[str]:
         running = process_tags.leftovers(files.node_tag())
         if running:
             steps.append(f"kill {len(running)} processes of its pods")
-        if devices.exists(names := Names(files.node_tag())):
+        if devices.exists(names := KernelNames(files.node_tag())):
             steps.append(f"delete its network devices, its routes and the nftables table {names.table}")
     client = files.connect() if data_dir.is_dir() else None
     if client is not None:

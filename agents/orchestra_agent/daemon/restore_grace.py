@@ -14,7 +14,7 @@ from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, discovery
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
@@ -29,7 +29,7 @@ def _ready(found: discovery.EndpointSlice) -> list[discovery.Endpoint]:
     return [each for each in found.endpoints if is_ready(each)]
 
 
-def _key(found: discovery.EndpointSlice) -> Key:
+def _key(found: discovery.EndpointSlice) -> ServiceKey:
     return found.metadata.namespace, found.metadata.name
 
 
@@ -43,7 +43,7 @@ class Bridge:
         self._began = -math.inf
         self._has_begun = asyncio.Event()
         # The Services that keep their old slices, each with the new ones.
-        self._withheld: dict[Key, dict[Key, discovery.EndpointSlice]] = {}
+        self._withheld: dict[ServiceKey, dict[ServiceKey, discovery.EndpointSlice]] = {}
         # The uids of the pods behind the old slices, or their addresses where the master has left uids out.
         self._serving: set[str] = set()
         # Lingering pods run on although the master does not list them. Deferred pods are listed, and wait.
@@ -63,7 +63,7 @@ class Bridge:
                     self._serving.update([each.targetRef.uid] if each.targetRef.uid else each.addresses)
                 self._withheld[key] = {}
 
-    def kept_slices(self) -> set[Key]:
+    def kept_slices(self) -> set[ServiceKey]:
         """The old slices, which stay although the master may not list them."""
         return {_key(found) for key in self._withheld for found in self._services.slices(key)}
 
@@ -77,14 +77,14 @@ class Bridge:
         if _ready(found):
             self._release(service)
 
-    def remove_slice(self, key: Key) -> None:
+    def remove_slice(self, key: ServiceKey) -> None:
         """Passes the removal of a slice on, unless it is an old one."""
         for slices in self._withheld.values():
             slices.pop(key, None)
         if key not in self.kept_slices():
             self._services.remove_slice(*key)
 
-    def _release(self, service: Key) -> None:
+    def _release(self, service: ServiceKey) -> None:
         new = self._withheld.pop(service)
         old = set(map(_key, self._services.slices(service)))
         for found in new.values():

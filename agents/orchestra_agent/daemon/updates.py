@@ -187,7 +187,7 @@ class OrderHandler:
 
     async def fail_stranded(self) -> None:
         """Fails the pods whose addresses lead nowhere, so that their controllers replace them."""
-        for worker in self._registry if self._network.is_decided else ():
+        for worker in self._registry if self._network.is_mode_known else ():
             if worker.network.is_stranded:
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed("PodNetworkLost", why))

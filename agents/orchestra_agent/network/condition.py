@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, POLICIES_ENFORCED, USER_NAMESPACE
 from orchestra.objects.pods.path_faults import Fault, Trouble, describe
 from orchestra.pb import core
-from orchestra_agent.network.addressing.layout import Layout
-from orchestra_agent.network.routing.peers import Paths
+from orchestra_agent.network.addressing.layout import NetworkLayout
+from orchestra_agent.network.routing.peers import RoutingState
 
 _NAMES_SHOWN = 3
 
@@ -17,9 +17,9 @@ def host_network(why: str) -> core.NodeCondition:
     return core.NodeCondition(type=POD_NETWORK, status="False", reason="HostNetwork", message=message)
 
 
-def user_network(layout: Layout) -> core.NodeCondition:
+def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
     """Returns the condition of an ordinary user's node that has a pod network."""
-    ranges = " and ".join(str(family.own) for family in layout.families)
+    ranges = " and ".join(str(family.node_cidr) for family in layout.families)
     message = (
         f"pods with an image get addresses of {ranges} in a user namespace, and slirp4netns leads out of it; "
         "other pods share the node's network, and a userspace proxy serves Services there"
@@ -28,7 +28,12 @@ def user_network(layout: Layout) -> core.NodeCondition:
 
 
 def pod_network(
-    layout: Layout, paths: Paths, error: str, firewall: str, faults: Sequence[Fault], deaf: Sequence[str]
+    layout: NetworkLayout,
+    paths: RoutingState,
+    error: str,
+    firewall: str,
+    faults: Sequence[Fault],
+    deaf: Sequence[str],
 ) -> core.NodeCondition:
     """Returns the condition of a node that has a pod network.
 
@@ -49,7 +54,7 @@ def pod_network(
     way = "plain routes"
     if paths.tunnelled:
         reason, way = ("Mixed", "plain routes and VXLAN") if paths.direct else ("VXLAN", "VXLAN")
-    ranges = " and ".join(str(family.own) for family in layout.families)
+    ranges = " and ".join(str(family.node_cidr) for family in layout.families)
     parts = [f"pods get addresses of {ranges} with MTU {paths.mtu}, and reach other nodes by {way}"]
     parts.append("nftables serves Services")
     if any(way.tunnel for way in paths.ways.values()):

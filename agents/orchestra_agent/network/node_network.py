@@ -13,12 +13,12 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import Range
+from orchestra.linux.ip import IpNetwork
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network import condition, devices, prerequisites
-from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
@@ -26,13 +26,13 @@ from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import has_tables
-from orchestra_agent.network.netfilter.shadowed_ports import CoveredPorts
+from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.pod_network.links import PodLinks
-from orchestra_agent.network.routing.firewall import Firewall
+from orchestra_agent.network.routing.firewall import FirewallMonitor
 from orchestra_agent.network.routing.node_routes import NodeRoutes
 from orchestra_agent.network.routing.peers import PeerRoutes, address_of
 from orchestra_agent.network.servers import NetworkServers
-from orchestra_agent.network.services.frontends import MASTERS, serves_node_ports
+from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE, kernel_serves_node_ports
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -77,7 +77,7 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
-        self._names = Names(SpawnerFiles(settings.data_dir).node_tag())
+        self._names = KernelNames(SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
         self._runtime = runtime
@@ -88,14 +88,14 @@ class NodeNetwork:
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report
-        self.firewall = Firewall(self.pods, self._report)
+        self.firewall = FirewallMonitor(self.pods, self._report)
         self.policies = gate = self.pods.policies
         gate.save = listener.save_policies
         gate.record = listener.record
         gate.changed = listener.changed
-        self._unable = prerequisites.missing_privilege(settings.network, runtime.isolation)
+        self._unable = prerequisites.check_agent(settings.network, runtime.isolation)
         # The value of the Node's network label.
-        needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
+        needs_tunnel = settings.network == VXLAN or netns.pod_network.tunnel_source is not None
         self.label = HOST if self._unable else VXLAN if needs_tunnel else PODS
         self._changing = asyncio.Lock()
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
@@ -105,13 +105,13 @@ class NodeNetwork:
         self._servers = NetworkServers(
             self._node, runtime, address, self.catalog, self._rules, listener.record, self._routes.alarm
         )
-        self._covered = CoveredPorts(self.catalog, lambda: self.pods.layout, listener.record)
+        self._covered = ShadowedPortReporter(self.catalog, lambda: self.pods.layout, listener.record)
         self.health_ports = HealthPorts(settings.health_port, self._health)
         # The wall time at which the agent started, or at which the condition last changed.
         self._changed_at = time.time()
         self._why_not = self._unable or NO_RANGE
         # The ranges with which the setup has failed on this machine. They are not tried again.
-        self._refused: tuple[Family, ...] = ()
+        self._refused: tuple[FamilyRanges, ...] = ()
         # The condition that was last reported.
         self._said = self.condition()
         # Whether pods of the previous agent still run, and so may be using its network.
@@ -122,7 +122,7 @@ class NodeNetwork:
         self._syncs: set[asyncio.Task[None]] = set()
 
     @property
-    def is_decided(self) -> bool:
+    def is_mode_known(self) -> bool:
         """Whether the node knows which network its pods get. It may not know until a master has told it."""
         return bool(self._unable or self.topology.cluster.pod_cidrs)
 
@@ -132,8 +132,8 @@ class NodeNetwork:
             return condition.host_network(self._why_not)
         layout = self.pods.layout
         routes = self._routes
-        if netns.node.is_apart and not (self._rules.error or routes.faults or routes.paths.error):
-            return condition.user_network(layout)
+        if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.paths.error):
+            return condition.rootless_network(layout)
         return condition.pod_network(
             layout, routes.paths, self._rules.error, self.firewall.problem, routes.faults, routes.deaf_nodes
         )
@@ -146,7 +146,7 @@ class NodeNetwork:
         """Returns how well the node serves Services, for the health checks of load balancers."""
         layout = self.pods.layout
         # Every cluster has the masters' Service, so a node without it has yet to learn of any Service.
-        is_healthy = self.is_decided and self.catalog.service(MASTERS) is not None
+        is_healthy = self.is_mode_known and self.catalog.service(KUBERNETES_SERVICE) is not None
         if layout is None:
             mode = "userspace"
             versions = [6 if ":" in self._address.value else 4]
@@ -191,10 +191,10 @@ class NodeNetwork:
             "probes": self._routes.check_paths,
             "paths": self._routes.follow_checks,
         }
-        if netns.node.is_apart:
-            from orchestra_agent.network.rootless.setup import keep_network
+        if netns.pod_network.is_rootless:
+            from orchestra_agent.network.rootless.setup import supervise_holder
 
-            supervisor.start("network-keeper", keep_network)
+            supervisor.start("network-keeper", supervise_holder)
         else:
             tasks |= {
                 "host": self._routes.serve_host,
@@ -246,7 +246,7 @@ class NodeNetwork:
         self._fallback.turn_off()
         for task in self._syncs:
             task.cancel()
-        await self._rules.use(None)
+        await self._rules.set_layout(None)
         await self.policies.use(None)
         if remove:
             await self._remove()
@@ -256,7 +256,7 @@ class NodeNetwork:
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
         self.health_ports.move(self._address.value)
-        if not self.is_decided:
+        if not self.is_mode_known:
             return
         async with self._changing:
             before = self.pods.layout
@@ -264,7 +264,7 @@ class NodeNetwork:
             layout = await self._choose_layout(before)
             await self.policies.use(layout)
             if layout is None:
-                await self._rules.use(None)
+                await self._rules.set_layout(None)
                 await self._servers.use(None, self.topology.cluster)
                 await self._routes.sync(None)
                 await self._remove()
@@ -280,15 +280,17 @@ class NodeNetwork:
         await self._listener.ranges_changed()
         self._report()
 
-    def _switch_fallback(self, layout: Layout | None) -> None:
+    def _switch_fallback(self, layout: NetworkLayout | None) -> None:
         """The fallback serves the machine's network wherever the kernel's rules do not."""
-        if layout is not None and not netns.node.is_apart:
+        if layout is not None and not netns.pod_network.is_rootless:
             self._fallback.turn_off()
             return
-        netns.node.ranges = [family.pods for family in layout.families] if layout is not None else ()
+        netns.pod_network.internal_ranges = (
+            [family.cluster_cidr for family in layout.families] if layout is not None else ()
+        )
         self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
 
-    async def _choose_layout(self, before: Layout | None) -> Layout | None:
+    async def _choose_layout(self, before: NetworkLayout | None) -> NetworkLayout | None:
         """Sets up the layout that the topology asks for, and returns it.
 
         If the node can have no pod network, it returns None and leaves the reason in `_why_not`.
@@ -300,7 +302,7 @@ class NodeNetwork:
         except ValueError as error:
             self._why_not = str(error)
             return None
-        if why := prerequisites.unfit_address(layout):
+        if why := prerequisites.check_address(layout):
             self._why_not = why
             return None
         if layout.families == self._refused:
@@ -315,10 +317,10 @@ class NodeNetwork:
         self._refused, self._why_not = (layout.families, why) if why else ((), "")
         return None if why else layout
 
-    async def _set_up(self, layout: Layout) -> str:
+    async def _set_up(self, layout: NetworkLayout) -> str:
         """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
         gateway = str(layout.families[0].gateway)
-        has_gateway = devices.exists(self._names) and netns.of_node(is_assigned)(gateway)
+        has_gateway = devices.exists(self._names) and netns.in_pod_network(is_assigned)(gateway)
         if has_gateway and (self._takes_over or self.pods.layout is not None):
             await in_thread(devices.make_gateway, layout)
             # The kernel's rules are newer than the Services on the disk, so they stay until a master has sent
@@ -328,20 +330,20 @@ class NodeNetwork:
         if not has_gateway:
             await in_thread(devices.remove, self._names)
         await in_thread(devices.remove_abandoned, self._names)
-        if why := await in_thread(prerequisites.overlap, layout):
+        if why := await in_thread(prerequisites.check_overlap, layout):
             return why
         await in_thread(devices.make_gateway, layout)
         await self._use(layout, sync=True)
-        if self._rules.error or netns.node.is_apart:
+        if self._rules.error or netns.pod_network.is_rootless:
             return self._rules.error
         # A firewall for the second IP family is no reason to do without the first.
         why = await self.firewall.check(replace(layout, families=layout.families[:1]))
         return f"{why}, and restart the agent" if why else ""
 
-    async def _use(self, layout: Layout, *, sync: bool) -> None:
+    async def _use(self, layout: NetworkLayout, *, sync: bool) -> None:
         nodes = [ip for node in self.topology.nodes.values() if (ip := address_of(node)) is not None]
         await self._servers.use(layout, self.topology.cluster)
-        await self._rules.use(layout, nodes)
+        await self._rules.set_layout(layout, nodes)
         if sync:
             await self._rules.sync()
         if not self._rules.error:
@@ -356,7 +358,7 @@ class NodeNetwork:
     def _needs_proxy(self, service: core.Service) -> bool:
         layout = self.pods.layout
         key = (service.metadata.namespace, service.metadata.name)
-        return layout is None or not serves_node_ports(service, self.catalog.slices(key), layout)
+        return layout is None or not kernel_serves_node_ports(service, self.catalog.slices(key), layout)
 
     # -- the condition -----------------------------------------------------------------------------
 
@@ -379,5 +381,5 @@ class NodeNetwork:
         self._listener.changed()
 
 
-def _own_ranges(layout: Layout) -> list[Range]:
-    return [family.own for family in layout.families]
+def _own_ranges(layout: NetworkLayout) -> list[IpNetwork]:
+    return [family.node_cidr for family in layout.families]

@@ -15,11 +15,11 @@ from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
-from orchestra_agent.network.services.frontends import Frontend, Target, dns_frontends
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, dns_frontends
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.local import LocalRuntime
@@ -71,14 +71,14 @@ class NetworkServers:
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
 
-    def _service_changed(self, key: Key) -> None:
+    def _service_changed(self, key: ServiceKey) -> None:
         service = self._catalog.service(key)
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
-            self._rules.set_ports(DNS_SERVER, self._dns_frontends)
+            self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
-    async def use(self, layout: Layout | None, cluster: wire.ClusterNetwork) -> None:
+    async def use(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:
         """Moves the servers to the layout's gateway, or stops them if the layout is None.
 
         The machine must already have the gateway's address. Raises: OSError.
@@ -87,7 +87,7 @@ class NetworkServers:
             self._dns.set_network(cluster)
         self._cluster = cluster
         if layout is not None:
-            self._pool = layout.pool
+            self._pool = layout.load_balancer_pool
             if self._announcer is not None:
                 self._announcer.set_pool(self._pool)
         gateway = layout.families[0].gateway if layout is not None else None
@@ -110,16 +110,16 @@ class NetworkServers:
             with bound:
                 ports[protocol] = bound.getsockname()[1]
         self._dns_ports = ports
-        self._rules.set_ports(DNS_SERVER, self._dns_frontends)
+        self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
-        if not netns.node.is_apart:
+        if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
         # The spawner is in the machine's network.
-        udp, tcp = netns.of_node(dns_sockets.bind)(self._own_dns_sockets, host)
+        udp, tcp = netns.in_pod_network(dns_sockets.bind)(self._own_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
-    def _dns_frontends(self, layout: Layout) -> dict[Frontend, Target]:
+    def _dns_frontends(self, layout: NetworkLayout) -> dict[NatFrontend, NatTarget]:
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
     def set_can_serve(self, can_serve: bool) -> None:
@@ -135,7 +135,7 @@ class NetworkServers:
         """Starts a task for each server. `synced` is set once a master has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
         supervisor.start("dns-flows", self._rules.delete_stale_dns_flows)
-        if not netns.node.is_apart:
+        if not netns.pod_network.is_rootless:
             supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
 
     async def _run_dns(self, synced: asyncio.Event) -> None:

@@ -63,9 +63,9 @@ def process(session: Session) -> int:
 
     tag_as_relay(True)
     if os.geteuid():
-        from orchestra_agent.network.rootless.setup import join
+        from orchestra_agent.network.rootless.setup import enter_namespaces
 
-        join(config.live.value)
+        enter_namespaces(config.live.value)
 
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading():

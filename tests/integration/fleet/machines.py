@@ -112,7 +112,7 @@ class _Machine:
         ]
         command += ["-P", machine_boot.__file__, str(folder), *map("=".join, self._groups.items())]
         with netns.entered(None), (folder / "console.log").open("a") as console:
-            undo.callback(os.close, netns.current())
+            undo.callback(os.close, netns.open_current())
             _plug(self._switch, folder.name, "eth0", self._lan, self._number)
             _ip(f"route add default via 192.168.{self._lan}.1")
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": console}
@@ -201,7 +201,7 @@ class Machines:
         with ExitStack() as undo:
             # Apart from the test's network, whose nftables rules would see what crosses a bridge.
             with netns.entered(None):
-                switch = netns.current()
+                switch = netns.open_current()
                 undo.callback(os.close, switch)
                 _ip("link add switch up type bridge")
             _plug(switch, "test", f"lan{self._lan}", self._lan, 1)

@@ -14,17 +14,17 @@ from ipaddress import ip_address, ip_network
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.ruleset import Ruleset
 from orchestra_agent.network.policies import flows, installer
 from orchestra_agent.network.policies.catalog import Catalog
 from orchestra_agent.network.policies.selected_pods import Roster
-from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import Frontend, Rank, Target, dns_frontends
+from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, Rank, dns_frontends
 
 HOSTS = (2, 3, 4)
 OUTSIDE = ("192.0.2.9", "fd99::9")
@@ -48,8 +48,8 @@ def _layout(number):
         (f"10.1.{number}.0/24", "10.1.0.0/16", "10.96.0.0/16"),
         (f"fd00:{number}::/64", "fd00::/24", "fd02::/96"),
     )
-    families = tuple(Family(*map(ip_network, each[:2]), (ip_network(each[2]),)) for each in ranges)
-    return Layout(Names(number), f"n{number}", ip_address(f"192.0.2.{number}"), families)
+    families = tuple(FamilyRanges(*map(ip_network, each[:2]), (ip_network(each[2]),)) for each in ranges)
+    return NetworkLayout(KernelNames(number), f"n{number}", ip_address(f"192.0.2.{number}"), families)
 
 
 def _ip(namespace, commands):
@@ -101,7 +101,7 @@ class Rig:
 
     def _namespace(self):
         with netns.entered(None):
-            made = netns.current()
+            made = netns.open_current()
         self._stack.callback(os.close, made)
         return made
 
@@ -119,19 +119,19 @@ class Rig:
         )
         rules = Ruleset(layout, "first")
         rules.set_nodes(ip_address(f"192.0.2.{each}") for each in (1, 2))
-        rules.claim(("", "dns"), dns_frontends(layout, {6: 5353, 17: 5353}, None))
-        rules.claim(("default", "all"), dict(_services()))
+        rules.set_frontends(("", "dns"), dns_frontends(layout, {6: 5353, 17: 5353}, None))
+        rules.set_frontends(("default", "all"), dict(_services()))
         peers = [
             wire.NodeNetwork(
-                name=each.node, address=str(each.address), pod_cidrs=[str(f.own) for f in each.families]
+                name=each.node, address=str(each.address), pod_cidrs=[str(f.node_cidr) for f in each.families]
             )
             for each in map(_layout, (1, 2))
         ]
         with netns.entered(node.namespace):
             devices.make_gateway(layout)
             with Rtnetlink() as kernel:
-                PeerRoutes().sync(kernel, Snapshot.read(kernel), layout, peers, serves_host=True)
-            nftables.commit(rules.take().commands)
+                PeerRoutes().sync(kernel, KernelSnapshot.read(kernel), layout, peers, serves_host=True)
+            nftables.commit(rules.take_transaction().commands)
             for host in HOSTS:
                 pod = self._namespace()
                 devices.connect_pod(layout, host, pod, 1400)
@@ -193,8 +193,8 @@ def _services():
     for node, host, protocol in itertools.product((1, 2), HOSTS, (6, 17)):
         for ip, pod in zip(cluster_ips(node, host), addresses(node, host), strict=True):
             yield (
-                Frontend(ip_address(ip), protocol, SERVICE_PORT),
-                Target(Rank.CLUSTER_IP, (Address(pod, TARGET_PORT),)),
+                NatFrontend(ip_address(ip), protocol, SERVICE_PORT),
+                NatTarget(Rank.CLUSTER_IP, (Address(pod, TARGET_PORT),)),
             )
 
 

@@ -87,7 +87,7 @@ class Host:
 @pytest.fixture
 def client():
     with netns.entered(None):
-        other = netns.current()
+        other = netns.open_current()
     with netns.entered(None):
         ip(f"link add eth0 address {MAC} type veth peer name eth0 netns /proc/{os.getpid()}/fd/{other}")
         ip("link set eth0 up", "addr add 10.78.0.1/24 dev eth0", "addr add fd78::1/64 dev eth0 nodad")

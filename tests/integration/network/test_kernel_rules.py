@@ -21,15 +21,15 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices, has_tables
 from orchestra_agent.network.netfilter.ruleset import Ruleset
-from orchestra_agent.network.netfilter.shadowed_ports import CoveredPorts
-from orchestra_agent.network.pod_network.connection_drain import wait_for_answers
+from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
+from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing import firewall
-from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import Frontend, Rank, Target, dns_frontends
+from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, Rank, dns_frontends
 from tests.conformance.networking import becomes
 from tests.needs import needs, needs_pod_network
 from tests.unit.agents.network.samples import LAYOUT, random_targets
@@ -37,7 +37,7 @@ from tests.waiting import until
 
 pytestmark = needs_pod_network
 
-WEB = Frontend(ip_address("10.96.0.9"), 6, 80)
+WEB = NatFrontend(ip_address("10.96.0.9"), 6, 80)
 SECONDS = 20
 
 
@@ -52,12 +52,12 @@ class Node:
         run("ip", "address", "add", str(LAYOUT.address), "dev", "lo")
         devices.make_gateway(LAYOUT)
         with Rtnetlink() as kernel:
-            PeerRoutes().sync(kernel, Snapshot.read(kernel), LAYOUT, [], serves_host=True)
-        nftables.commit(self.rules.take().commands)
+            PeerRoutes().sync(kernel, KernelSnapshot.read(kernel), LAYOUT, [], serves_host=True)
+        nftables.commit(self.rules.take_transaction().commands)
 
     def pod(self, number):
         with netns.entered(None):
-            namespace = netns.current()
+            namespace = netns.open_current()
         self.stack.callback(os.close, namespace)
         devices.connect_pod(LAYOUT, number, namespace, 1500)
         return namespace
@@ -70,8 +70,10 @@ class Node:
 
     def lead(self, frontend, *numbers, **more):
         endpoints = tuple(Address(f"10.244.1.{number}", 8080) for number in numbers)
-        self.rules.claim(("default", "web"), {frontend: Target(Rank.CLUSTER_IP, endpoints, **more)})
-        nftables.commit(self.rules.take().commands)
+        self.rules.set_frontends(
+            ("default", "web"), {frontend: NatTarget(Rank.CLUSTER_IP, endpoints, **more)}
+        )
+        nftables.commit(self.rules.take_transaction().commands)
 
     def dial(self, frontend):
         """The first SYN has taken its way when this returns."""
@@ -106,18 +108,18 @@ def test_many_small_changes_give_the_same_rules_as_one_big_one(node, seed):
         for _ in range(chance.randint(1, 4)):
             owner = ("default", chance.choice("abcd"))
             wanted[owner] = random_targets(chance)
-            node.rules.claim(owner, wanted[owner])
-        nftables.commit(node.rules.take().commands)
+            node.rules.set_frontends(owner, wanted[owner])
+        nftables.commit(node.rules.take_transaction().commands)
     stepwise, whole = contents(), Ruleset(LAYOUT, "second", with_timeouts=False)
     for owner, targets in wanted.items():
-        whole.claim(owner, targets)
-    nftables.commit(whole.take().commands)
+        whole.set_frontends(owner, targets)
+    nftables.commit(whole.take_transaction().commands)
     assert stepwise == contents()
     assert any(elements for (_, name), elements in stepwise.items() if name.endswith("endpoints"))
 
 
 def test_a_late_change_of_a_dead_agent_changes_nothing(node):
-    nftables.commit(Ruleset(LAYOUT, "second").take().commands)
+    nftables.commit(Ruleset(LAYOUT, "second").take_transaction().commands)
     before = contents()
     with pytest.raises(OSError, match="nft: "):
         node.lead(WEB, 2)
@@ -126,7 +128,7 @@ def test_a_late_change_of_a_dead_agent_changes_nothing(node):
 
 @pytest.mark.parametrize("before", ["no service", "no endpoint", "closed port", "dead pod"])
 @pytest.mark.parametrize(
-    "frontend", [WEB, Frontend(LAYOUT.address, 6, 30080)], ids=["cluster IP", "node port"]
+    "frontend", [WEB, NatFrontend(LAYOUT.address, 6, 30080)], ids=["cluster IP", "node port"]
 )
 def test_a_connection_that_comes_too_early_or_draws_badly_succeeds(node, frontend, before):
     listener = node.server(2)
@@ -170,10 +172,10 @@ def test_a_draw_leaves_the_marks_and_the_priority_as_they_were(node):
 )
 async def test_a_host_port_spares_the_programs_on_loopback(node, port, listens, spared):
     in_pod, links = node.server(2), PodLinks()
-    await links.rules.use(LAYOUT)
-    links.publish("uid", ["10.244.1.2"], [core.ContainerPort(containerPort=8080, hostPort=port)])
+    await links.rules.set_layout(LAYOUT)
+    links.publish_host_ports("uid", ["10.244.1.2"], [core.ContainerPort(containerPort=8080, hostPort=port)])
     early = listens and socket.create_server((listens, port))
-    await links.loopback.look()
+    await links.loopback.scan()
     await links.rules.sync()
     with early or socket.create_server((spared, port)) as program:
         program.settimeout(SECONDS)
@@ -195,7 +197,7 @@ def test_an_established_connection_outlives_its_endpoint_and_the_table(node):
     node.lead(WEB, 2)
     with socket.create_connection((str(WEB.ip), WEB.port), SECONDS) as client, listener.accept()[0] as server:
         node.lead(WEB)
-        nftables.commit(Ruleset(LAYOUT, "second").take().commands)
+        nftables.commit(Ruleset(LAYOUT, "second").take_transaction().commands)
         server.sendall(b"late")
         assert client.recv(4) == b"late"
 
@@ -216,7 +218,7 @@ def test_a_pod_reaches_nothing_on_loopback_and_sends_as_no_other(node):
         private.bind(("", 5000))
         private.settimeout(SECONDS)
         with netns.entered(node.pod(2)):
-            devices.set_setting("ipv4/conf/eth0/route_localnet", 1)
+            devices.set_sysctl("ipv4/conf/eth0/route_localnet", 1)
             run(
                 "ip",
                 "route",
@@ -244,13 +246,13 @@ def test_a_pod_reaches_nothing_on_loopback_and_sends_as_no_other(node):
 
 @pytest.mark.parametrize(("hook", "said"), [("forward", "between pods"), ("input", "from pods to the node")])
 def test_a_firewall_is_found(node, hook, said):
-    assert firewall.trial(LAYOUT, (2, 3)) == ""
+    assert firewall.find_dropped_traffic(LAYOUT, (2, 3)) == ""
     nftables.commit(
         [f"table inet theirs {{ chain wall {{ type filter hook {hook} priority 0; policy drop; }}; }}"]
     )
-    assert f"firewall drops IPv4 packets {said}" in firewall.trial(LAYOUT, (2, 3))
+    assert f"firewall drops IPv4 packets {said}" in firewall.find_dropped_traffic(LAYOUT, (2, 3))
     nftables.commit(['add rule inet theirs wall iifname "orch*" accept'])
-    assert firewall.trial(LAYOUT, (2, 3)) == ""
+    assert firewall.find_dropped_traffic(LAYOUT, (2, 3)) == ""
 
 
 def test_removal_leaves_only_what_others_have_made():
@@ -274,13 +276,13 @@ async def test_a_resolver_that_keeps_its_socket_follows_the_dns_server_to_a_new_
     gateway = str(LAYOUT.families[0].gateway)
     old, new, resolver = (node.stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(3))
     rules = KernelServices(ServiceCatalog())
-    await rules.use(LAYOUT)
+    await rules.set_layout(LAYOUT)
     resolver.connect((gateway, 53))
 
     async def serve_from(server):
         server.bind((gateway, 0))
         ports = {socket.IPPROTO_UDP: server.getsockname()[1]}
-        rules.set_ports(DNS_SERVER, lambda layout: dns_frontends(layout, ports, None))
+        rules.set_extra_frontends(DNS_SERVER, lambda layout: dns_frontends(layout, ports, None))
         await rules.sync()
 
     def reaches(server):
@@ -299,7 +301,7 @@ async def test_a_resolver_that_keeps_its_socket_follows_the_dns_server_to_a_new_
 
 async def test_flushed_rules_come_back(node):
     rules = KernelServices(ServiceCatalog())
-    await rules.use(LAYOUT)
+    await rules.set_layout(LAYOUT)
     running = asyncio.create_task(rules.run())
     await rules.sync()
     run("nft", "flush", "ruleset")
@@ -312,18 +314,20 @@ async def test_flushed_rules_come_back(node):
 async def test_a_change_by_another_program_is_noticed_while_the_agents_nft_runs(node, tmp_path, monkeypatch):
     """On a busy machine, nft may end long after its transaction has taken effect."""
     rules = KernelServices(ServiceCatalog())
-    await rules.use(LAYOUT)
+    await rules.set_layout(LAYOUT)
     running = asyncio.create_task(rules.run())
     await asyncio.sleep(0)
     await rules.sync()
     assert rules.is_current
 
-    real, wrapper = nftables.program(), tmp_path / "nft"
+    real, wrapper = nftables.find_program(), tmp_path / "nft"
     chain = f"chain ip {LAYOUT.names.table} arriving"
     wrapper.write_text(f'#!/bin/sh\nrm "$0"\n{real} "$@" && {real} flush {chain}\n')
     wrapper.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    rules.set_ports("pod", lambda _: {WEB: Target(Rank.CLUSTER_IP, (Address("10.244.1.2", 8080),))})
+    rules.set_extra_frontends(
+        "pod", lambda _: {WEB: NatTarget(Rank.CLUSTER_IP, (Address("10.244.1.2", 8080),))}
+    )
     await rules.sync()
     assert not wrapper.exists()
     await until(lambda: nftables.has_rules(4, LAYOUT.names.table, "arriving"))
@@ -334,7 +338,7 @@ async def test_a_change_by_another_program_is_noticed_while_the_agents_nft_runs(
 async def test_a_change_by_another_program_is_noticed_behind_a_large_transaction(node):
     """A busy agent reads no notifications for a while, and its socket must hold all of them."""
     rules = KernelServices(ServiceCatalog())
-    await rules.use(LAYOUT)
+    await rules.set_layout(LAYOUT)
     running = asyncio.create_task(rules.run())
     await asyncio.sleep(0)
     await rules.sync()
@@ -360,23 +364,23 @@ async def test_a_change_by_another_program_is_noticed_behind_a_large_transaction
 )
 async def test_a_program_behind_a_node_port_is_reported_once(node, host, kind, is_covered):
     catalog, events = ServiceCatalog(), []
-    ports = CoveredPorts(catalog, lambda: LAYOUT, lambda service, event: events.append(event))
+    ports = ShadowedPortReporter(catalog, lambda: LAYOUT, lambda service, event: events.append(event))
     spec = {"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 80, "nodePort": 30080}]}
     catalog.set_service(core.Service(metadata={"name": "web"}, spec=spec))
-    await ports.look()
+    await ports.scan()
     with socket.socket(type=kind) as program:
         program.bind((host, 30080))
         if kind == socket.SOCK_STREAM:
             program.listen()
-        await ports.look()
-        await ports.look()
+        await ports.scan()
+        await ports.scan()
     assert [event.reason for event in events] == ["NodePortCovers"] * is_covered
     assert all(f"(process {os.getpid()}) gets no clients" in event.message for event in events)
 
 
 async def test_a_new_node_port_is_checked_at_once(node):
     catalog, events = ServiceCatalog(), asyncio.Queue()
-    ports = CoveredPorts(catalog, lambda: LAYOUT, lambda service, event: events.put_nowait(event))
+    ports = ShadowedPortReporter(catalog, lambda: LAYOUT, lambda service, event: events.put_nowait(event))
     running = asyncio.create_task(ports.run())
     with socket.create_server(("", 30080)):
         spec = {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}
@@ -395,7 +399,7 @@ async def test_a_pod_is_drained_once_it_has_answered(node):
     ):
 
         async def waits(ports):
-            waiting = asyncio.create_task(wait_for_answers(diagnostics, ports))
+            waiting = asyncio.create_task(wait_for_responses(diagnostics, ports))
             await asyncio.sleep(0)
             return waiting.cancel()
 
@@ -426,8 +430,8 @@ def test_a_pod_is_refused_where_no_service_is(node, kind, family, address):
 async def wall(node):
     """The node's watch over the machine's firewall, running."""
     links = PodLinks()
-    links.layout, watch = LAYOUT, firewall.Firewall(links, lambda: None)
-    await links.rules.use(LAYOUT)
+    links.layout, watch = LAYOUT, firewall.FirewallMonitor(links, lambda: None)
+    await links.rules.set_layout(LAYOUT)
     await links.rules.sync()
     tasks = [asyncio.create_task(each) for each in (links.rules.run(), watch.run(asyncio.Lock()))]
     yield watch
@@ -440,7 +444,7 @@ async def wall(node):
 @pytest.mark.parametrize("variant", ["nft", "legacy"])
 async def test_iptables_is_opened_when_it_begins_to_drop_and_its_owners_rules_come_first(wall, variant):
     four, six = f"iptables-{variant}", f"ip6tables-{variant}"
-    own = LAYOUT.names.chain
+    own = LAYOUT.names.iptables_chain
     run(four, "-A", "FORWARD", "-s", "192.0.2.1", "-j", "DROP")
     run(four, "-A", "INPUT", "-j", "REJECT")
     await until(lambda: own("INPUT") in run(four, "-S"))
@@ -453,10 +457,10 @@ async def test_iptables_is_opened_when_it_begins_to_drop_and_its_owners_rules_co
         "-A FORWARD -s 192.0.2.1/32 -j DROP",
         f"-A FORWARD -j {own('FORWARD')}",
     ]
-    assert iptables.open_for_pods(LAYOUT) == []
+    assert iptables.accept_pod_traffic(LAYOUT) == []
     run(four, "-I", "FORWARD", "-s", "10.244.1.0/24", "-j", "DROP")
     assert "IPv4 packets between pods" in await wall.check(LAYOUT)
-    iptables.close(LAYOUT.names)
+    iptables.remove_rules(LAYOUT.names)
     assert "ORCHESTRA" not in run(four, "-S") + run(six, "-S")
 
 

@@ -190,7 +190,7 @@ def test_policies_hold_from_a_pods_first_process_to_the_reset(tmp_path):
 def test_a_node_that_cannot_enforce_starts_no_selected_pod_and_says_why(tmp_path):
     broken, nft = tmp_path / "broken", tmp_path / "nft"
     broken.touch()
-    nft.write_text(FAILING_NFT.format(broken=broken, nft=nftables.program()))
+    nft.write_text(FAILING_NFT.format(broken=broken, nft=nftables.find_program()))
     nft.chmod(0o755)
     with Hosts(tmp_path, "ab") as hosts:
 

@@ -10,7 +10,7 @@ import pytest
 
 from orchestra.objects.traffic.verdicts import World
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.netfilter.conntrack import Flow
+from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies import flows, table
 from orchestra_agent.network.policies.drops import Drop
 from orchestra_agent.network.services.endpoints import Address
@@ -168,7 +168,7 @@ def disagreements(trial, rng, count, tally):
         sent[each], verdicts[each] = destination, (probe, passes)
         tally[protocol, ":" in source, passes] += 1
         ends = Address(source, 1024), Address(destination, port)
-        flow, forbids = Flow(NUMBERS.get(protocol, 1), *ends, *ends[::-1], b""), False
+        flow, forbids = ConntrackEntry(NUMBERS.get(protocol, 1), *ends, *ends[::-1], b""), False
         for judged, judge in judges:
             with netns.entered(judged.namespace):
                 forbids |= judge.forbids(flow)

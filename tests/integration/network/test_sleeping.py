@@ -20,7 +20,7 @@ from orchestra_agent.network import devices
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
-from orchestra_agent.network.routing.device_repair import Snapshot
+from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
 from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
@@ -60,10 +60,10 @@ def ip(*commands: str) -> None:
 @pytest.fixture(scope="module")
 def places() -> Iterator[dict[str, int]]:
     """The network namespaces of a node, of a server's pod and a client's pod on it, and of a machine beside it."""
-    found = {"node": netns.current()}
+    found = {"node": netns.open_current()}
     for name in ("server", "pod", "outside"):
         with netns.entered(None):
-            found[name] = netns.current()
+            found[name] = netns.open_current()
     ip(f"link add eth0 up type veth peer eth0 netns /proc/{os.getpid()}/fd/{found['outside']}")
     ip("address add 192.168.7.1/24 dev eth0", "address add fd07::1/64 dev eth0 nodad")
     with netns.entered(found["outside"]):
@@ -71,7 +71,7 @@ def places() -> Iterator[dict[str, int]]:
         ip("address add fd07::2/64 dev eth0 nodad", "route add default via fd07::1")
     devices.make_gateway(LAYOUT)
     with Rtnetlink() as kernel:
-        PeerRoutes().sync(kernel, Snapshot.read(kernel), LAYOUT, [], serves_host=True)
+        PeerRoutes().sync(kernel, KernelSnapshot.read(kernel), LAYOUT, [], serves_host=True)
     for number, name in enumerate(("server", "pod"), 2):
         devices.connect_pod(LAYOUT, number, found[name], 1500)
     yield found
@@ -116,7 +116,7 @@ class Node:
             for protocol in ("TCP", "UDP"):
                 found.ports.add(name=protocol, protocol=protocol, port=8080)
             self.catalog.set_slice(found)
-        await self.kernel.use(LAYOUT)
+        await self.kernel.set_layout(LAYOUT)
         await self.kernel.sync()
         assert not self.kernel.error
 
@@ -175,7 +175,7 @@ async def node(places: dict[str, int]) -> AsyncIterator[Node]:
         made = Node(stack, places)
         await made.set_pod(is_ready=False)
         yield made
-        await made.kernel.use(None)
+        await made.kernel.set_layout(None)
 
 
 async def test_every_way_in_is_held_and_goes_on_with_the_clients_address(node: Node) -> None:
@@ -206,7 +206,7 @@ async def test_a_pod_that_is_ready_long_before_it_listens_refuses_no_held_client
 
 
 async def test_a_held_packet_meets_the_filters_with_the_device_by_which_it_came(node: Node) -> None:
-    wall = f'type filter hook postrouting priority 0; iifname "{LAYOUT.names.pod(3)}" drop;'
+    wall = f'type filter hook postrouting priority 0; iifname "{LAYOUT.names.pod_device(3)}" drop;'
     nftables.commit([f"table ip theirs {{ chain wall {{ {wall} }}; }}"])
     node.stack.callback(nftables.commit, ["delete table ip theirs"])
     node.dial("pod", "10.96.0.9", 80, UDP)
@@ -253,7 +253,7 @@ async def test_a_flood_is_bounded_and_a_service_that_no_longer_wakes_refuses(nod
 async def test_the_client_of_a_dead_agent_is_served_by_the_next(node: Node) -> None:
     node.dial("pod", "10.96.0.9", 80)
     await node.holds(1)
-    await node.kernel.use(None)
+    await node.kernel.set_layout(None)
     node.start_agent()
     await node.set_pod(is_ready=False)
     assert await until(node.woken) == [WEB]
@@ -262,7 +262,7 @@ async def test_the_client_of_a_dead_agent_is_served_by_the_next(node: Node) -> N
 
 
 async def test_a_node_that_gets_no_queue_says_so_and_keeps_workloads_awake(node: Node) -> None:
-    await node.kernel.use(None)
+    await node.kernel.set_layout(None)
     with contextlib.suppress(OSError):
         while True:
             node.stack.enter_context(PacketQueue(LAYOUT))
@@ -289,7 +289,7 @@ async def test_the_idle_time_begins_when_the_last_connection_ends(node: Node, ho
     await node.accept()
     await until(node.idle_ms, lambda ms: ms > 200)
     client, (server, _) = node.dial("pod", host, 80), await node.accept()
-    await node.kernel.use(None)
+    await node.kernel.set_layout(None)
     node.start_agent()
     await node.set_pod(is_ready=True)
     await asyncio.sleep(0.3)

@@ -196,8 +196,8 @@ def link_frames(data: bytes) -> None:
         Election(1).hear(advertisement)
         assert all(len(prefix) in (3, 15) for prefix in advertisement.blocks)
     for ether_type, size in ((arp_ndp.ARP, 28), (arp_ndp.IPV6, 72)):
-        if question := arp_ndp.decode_question(ether_type, data, bytes(6)):
-            assert len(arp_ndp.answer(question, bytes(6)).payload) == size
+        if question := arp_ndp.decode_query(ether_type, data, bytes(6)):
+            assert len(arp_ndp.reply_frame(question, bytes(6)).payload) == size
 
 
 def wal_files(data):
@@ -302,7 +302,7 @@ TARGETS = {
             link_frames,
             [
                 *advertisements.encode_advertisement(Advertisement(2, 0, {bytes(3): 5, bytes(15): 1})),
-                arp_ndp.announcement(bytes(4), bytes(6)).payload,
+                arp_ndp.announcement_frame(bytes(4), bytes(6)).payload,
                 bytes.fromhex("6000000000183aff") + bytes(32) + bytes.fromhex("870078ad") + bytes(20),
             ],
         ),

@@ -10,7 +10,7 @@ from math import inf
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 
 # The address of a pod that has ended stays unused for this time, in which the other nodes learn of the end.
 # Until then their network policies would take a new pod for the old one.
@@ -21,14 +21,14 @@ class NoFreeAddress(OrchestraError):
     """Every address of the node's range is in use."""
 
 
-def addresses_of(layout: Layout, number: int) -> tuple[str, ...]:
+def addresses_of(layout: NetworkLayout, number: int) -> tuple[str, ...]:
     """Returns the addresses that belong to a pod number, one for each IP family, the primary one first."""
-    return tuple(str(family.own[number]) for family in layout.families)
+    return tuple(str(family.node_cidr[number]) for family in layout.families)
 
 
-def number_of(layout: Layout, address: str) -> int:
+def pod_number_of(layout: NetworkLayout, address: str) -> int:
     """Returns the pod number of a primary address, or 0 if it is none of this node's pod addresses."""
-    number = int(ip_address(address)) - int(layout.families[0].own.network_address)
+    number = int(ip_address(address)) - int(layout.families[0].node_cidr.network_address)
     return number if number in layout.pod_numbers else 0
 
 
@@ -47,18 +47,20 @@ class AddressPool:
         if addresses and (address := int(ip_address(addresses[0]))) not in self._by_uid.values():
             self._by_uid.setdefault(uid, address)
 
-    def take(self, uid: str, layout: Layout) -> tuple[str, ...]:
+    def allocate(self, uid: str, layout: NetworkLayout) -> tuple[str, ...]:
         """Returns the addresses that are reserved for a pod, or else allocates free ones.
 
         Raises: NoFreeAddress.
         """
-        base = int(layout.families[0].own.network_address)
+        base = int(layout.families[0].node_cidr.network_address)
         numbers = layout.pod_numbers
         number = self._by_uid.get(uid, base) - base
         if number not in numbers:
-            free = self.free(layout)
+            free = self.free_numbers(layout)
             if not free:
-                raise NoFreeAddress(f"every address of the node's range {layout.families[0].own} is in use")
+                raise NoFreeAddress(
+                    f"every address of the node's range {layout.families[0].node_cidr} is in use"
+                )
             # The address that has been free longest goes first: clients and other nodes may still know that
             # of a pod that has just ended. A new agent does not know the times, and goes on in turn.
             if not self._last:
@@ -71,9 +73,9 @@ class AddressPool:
         self._by_uid[uid] = base + number
         return addresses_of(layout, number)
 
-    def free(self, layout: Layout) -> list[int]:
+    def free_numbers(self, layout: NetworkLayout) -> list[int]:
         """Returns the pod numbers that are not in use."""
-        base = int(layout.families[0].own.network_address)
+        base = int(layout.families[0].node_cidr.network_address)
         used = set(self._by_uid.values())
         return [number for number in layout.pod_numbers if base + number not in used]
 
@@ -82,7 +84,7 @@ class AddressPool:
         if address := self._by_uid.pop(uid, 0):
             self._freed[address] = now
 
-    def rests_until(self, address: str) -> float:
+    def reusable_at(self, address: str) -> float:
         """Returns the time from which a new pod may use a primary address."""
         return self._freed.get(int(ip_address(address)), -inf) + _REST_S
 

@@ -3,7 +3,7 @@
 from ipaddress import ip_address, ip_network
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 
 
 class Topology:
@@ -15,7 +15,7 @@ class Topology:
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
         # The nodes that are ready and answer probes. This is not stored, because it is soon out of date.
-        self.awake: set[str] = set()
+        self.ready_nodes: set[str] = set()
         # The orders of an initial list that is not complete yet.
         self._listed: list[wire.Order] | None = None
 
@@ -39,7 +39,7 @@ class Topology:
             found, self._listed = self._listed, None
             if found and not orders.resumed:
                 self.nodes.clear()
-                self.awake.clear()
+                self.ready_nodes.clear()
         has_changed = False
         for order in found:
             if order.object.HasField("cluster_network"):
@@ -47,7 +47,7 @@ class Topology:
                 self.cluster = order.object.cluster_network
                 continue
             node = order.object.node_network
-            (self.awake.add if node.is_awake else self.awake.discard)(node.name)
+            (self.ready_nodes.add if node.is_awake else self.ready_nodes.discard)(node.name)
             if node.is_awake:
                 node.is_awake = False
             has_changed |= order.removed or self.nodes.get(node.name) != node
@@ -69,7 +69,7 @@ class Topology:
         """Returns what is known of a node's network, which is an empty message for a node without ranges."""
         return self.nodes.get(name) or wire.NodeNetwork()
 
-    def layout(self, names: Names, node: str, address: str) -> Layout:
+    def layout(self, names: KernelNames, node: str, address: str) -> NetworkLayout:
         """Returns the layout of a node. Raises: ValueError, with the reason, if the node can have none."""
         told = self.node(node)
         if not told.pod_cidrs:
@@ -83,7 +83,7 @@ class Topology:
                     f"the node's range {own} is too small, or no part of the cluster's --pod-cidr"
                 )
             families.append(
-                Family(own, pods, tuple(each for each in services if each.version == own.version))
+                FamilyRanges(own, pods, tuple(each for each in services if each.version == own.version))
             )
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
-        return Layout(names, node, ip_address(address), tuple(families), told.zone, pool)
+        return NetworkLayout(names, node, ip_address(address), tuple(families), told.zone, pool)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import core
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 
 class ServiceHost(NamedTuple):
@@ -53,15 +53,15 @@ class HostIndex:
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
         # The results of `hosts_of`, by Service and then by host name.
-        self._hosts: dict[Key, dict[bytes, ServiceHost]] = {}
+        self._hosts: dict[ServiceKey, dict[bytes, ServiceHost]] = {}
         # Whether the next two dictionaries have been built. From then on they cover every Service.
         self._has_reverse_index = False
         # Maps an address to its (Service, host name) pairs. The host name is b"" for a cluster IP.
-        self._owners: dict[bytes, list[tuple[Key, bytes]]] = {}
+        self._owners: dict[bytes, list[tuple[ServiceKey, bytes]]] = {}
         # The inverse of `_owners`, used to remove a Service's entries when it changes.
-        self._addresses_by_service: dict[Key, tuple[bytes, ...]] = {}
+        self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
 
-    def hosts_of(self, key: Key) -> dict[bytes, ServiceHost]:
+    def hosts_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:
         """Returns the ready endpoints of a Service, by host name."""
         if key not in self._hosts:
             hosts = self._read_slices(key, with_unready=False)
@@ -72,7 +72,7 @@ class HostIndex:
             self._hosts[key] = hosts
         return self._hosts[key]
 
-    def owners(self, address: bytes) -> list[tuple[Key, bytes]]:
+    def owners(self, address: bytes) -> list[tuple[ServiceKey, bytes]]:
         """Returns the (Service, host name) pairs that have this address.
 
         That is the Service whose cluster IP it is, or the headless Services with an endpoint there.
@@ -83,7 +83,7 @@ class HostIndex:
                 self._index(key)
         return self._owners.get(address, [])
 
-    def service_changed(self, key: Key) -> tuple[bytes, ...]:
+    def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
         """Updates the indexes for a changed Service. Returns the addresses whose `owners` may differ now."""
         self._hosts.pop(key, None)
         if not self._has_reverse_index:
@@ -95,7 +95,7 @@ class HostIndex:
         self._index(key)
         return before + self._addresses_by_service.get(key, ())
 
-    def _index(self, key: Key) -> None:
+    def _index(self, key: ServiceKey) -> None:
         """Adds a Service to the reverse index."""
         service = self._catalog.service(key)
         if service is None:
@@ -110,7 +110,7 @@ class HostIndex:
             self._owners.setdefault(address, []).append((key, name))
         self._addresses_by_service[key] = tuple(address for address, _ in entries)
 
-    def _read_slices(self, key: Key, *, with_unready: bool) -> dict[bytes, ServiceHost]:
+    def _read_slices(self, key: ServiceKey, *, with_unready: bool) -> dict[bytes, ServiceHost]:
         hosts: dict[bytes, ServiceHost] = {}
         for slice_ in self._catalog.slices(key):
             ports = tuple((port.name, port.protocol, port.port) for port in slice_.ports)

@@ -20,7 +20,7 @@ from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.resolvers import Resolvers
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 # The size limit of the reply cache. Each Service adds room for about one more reply.
 REPLY_CACHE_BYTES = 512 << 10
@@ -69,7 +69,7 @@ class DnsResponder:
         self._zone = Zone(self._catalog, network, self._own_address)
         self._replies.clear()
 
-    def service_changed(self, key: Key) -> None:
+    def service_changed(self, key: ServiceKey) -> None:
         """Invalidates the cached replies that depend on a Service, after it or its endpoints changed."""
         for dependency in self._zone.service_changed(key):
             self._replies.invalidate(dependency)

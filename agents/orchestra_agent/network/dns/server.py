@@ -15,7 +15,7 @@ from orchestra_agent.network.dns.replies import ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import TcpServer
 from orchestra_agent.network.dns.udp import UdpServer
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
     from orchestra_agent.network.dns.responder import DnsResponder
@@ -66,7 +66,7 @@ class DnsServer:
                     if responder is not None:
                         await responder.close()
 
-    def _service_changed(self, key: Key) -> None:
+    def _service_changed(self, key: ServiceKey) -> None:
         if self._responder is not None:
             self._responder.service_changed(key)
 

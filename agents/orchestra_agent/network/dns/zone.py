@@ -23,8 +23,8 @@ from orchestra.pb import core
 from orchestra_agent.network.dns.hosts import HostIndex, ServiceHost, cluster_ips, is_headless, pack_addresses
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, Name, is_valid_name, parse_name
 from orchestra_agent.network.dns.replies import Dependency
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
-from orchestra_agent.network.services.frontends import MASTERS
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE
 
 # The TTL of records and of negative answers. It is short, because the server is on the client's own node and
 # asking again costs little.
@@ -62,7 +62,7 @@ class Zone:
         times = (1, 7200, 1800, 86400, TTL_S)
         self._soa = SOA(_NAME_SERVER + self._domain, (b"hostmaster", *self._domain), times)
 
-    def service_changed(self, key: Key) -> list[Dependency]:
+    def service_changed(self, key: ServiceKey) -> list[Dependency]:
         """Updates the indexes for a changed Service, and returns the dependencies that are now invalid."""
         namespace = key[0]
         return [key, namespace, *self._hosts.service_changed(key)]
@@ -76,8 +76,8 @@ class Zone:
         dependency: Dependency
         if name == _ISSUER:
             apex = name
-            dependency = MASTERS
-            found = self._answer_for_service(MASTERS, (), name, type_, max_records)
+            dependency = KUBERNETES_SERVICE
+            found = self._answer_for_service(KUBERNETES_SERVICE, (), name, type_, max_records)
         elif name[-len(self._domain) :] == self._domain:
             apex = self._domain
             found, dependency = self._answer_in_domain(name, type_, max_records)
@@ -134,7 +134,7 @@ class Zone:
         return _NXDOMAIN, None
 
     def _answer_for_service(
-        self, key: Key, prefix: Sequence[bytes], name: Name, type_: int, max_records: int
+        self, key: ServiceKey, prefix: Sequence[bytes], name: Name, type_: int, max_records: int
     ) -> DnsAnswer:
         """Answers for a Service's name or a name below it.
 
@@ -183,7 +183,7 @@ class Zone:
         additional = [record for of_host in address_records.values() for record in of_host]
         return DnsAnswer(RCODE.NOERROR, records, (), additional)
 
-    def _targets(self, key: Key, service: core.Service) -> dict[bytes, ServiceHost]:
+    def _targets(self, key: ServiceKey, service: core.Service) -> dict[bytes, ServiceHost]:
         """Returns the hosts that a Service's clients connect to, by host name. b"" is the cluster IP."""
         if is_headless(service):
             return self._hosts.hosts_of(key)
@@ -191,7 +191,7 @@ class Zone:
         ports = tuple((port.name, port.protocol, port.port) for port in service.spec.ports)
         return {b"": ServiceHost(addresses, ports)} if addresses else {}
 
-    def _full_name(self, key: Key, host: bytes) -> Name:
+    def _full_name(self, key: ServiceKey, host: bytes) -> Name:
         service = (key[1].encode(), key[0].encode(), b"svc", *self._domain)
         return (host, *service) if host else service
 

@@ -16,9 +16,9 @@ from orchestra.base.records import dataclass
 from orchestra.objects.workloads.scale_to_zero import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.network.kernel.sockets import bind_error
-from orchestra_agent.network.services.catalog import Key
-from orchestra_agent.network.services.endpoints import Place, proxied_ports
-from orchestra_agent.network.services.frontends import MASTERS
+from orchestra_agent.network.services.catalog import ServiceKey
+from orchestra_agent.network.services.endpoints import ProxyPort, proxied_ports
+from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE
 from orchestra_agent.node.address import is_assigned
 
 PORTS_MAX: Final = 512
@@ -51,16 +51,16 @@ class Plan:
     # The loopback address.
     host: str
     # Where clients are told to find each port.
-    told: list[tuple[Place, core.ServicePort]] = field(default_factory=list)
+    told: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # Where the proxy listens.
-    listen: list[tuple[Place, core.ServicePort]] = field(default_factory=list)
+    listen: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # The Service's own ports that are left to other programs, each with the reason.
     ceded: dict[str, str] = field(default_factory=dict)
     # True if a pod is about to listen on one of the ports, so that the plan must be made again soon.
     waits: bool = False
 
 
-def decode_assignments(content: bytes) -> tuple[int, dict[Key, Assignment]]:
+def decode_assignments(content: bytes) -> tuple[int, dict[ServiceKey, Assignment]]:
     """Decodes `LoopbackAddresses.dump` into the block's number and the assignments. Raises: ValueError."""
     try:
         block, rows = json.loads(content)
@@ -80,7 +80,7 @@ def decode_assignments(content: bytes) -> tuple[int, dict[Key, Assignment]]:
 class LoopbackAddresses:
     """Hands out the addresses in 127.<block>.0.0/16 to Services. Bound: 512 ports in all."""
 
-    def __init__(self, block: int, assignments: dict[Key, Assignment]) -> None:
+    def __init__(self, block: int, assignments: dict[ServiceKey, Assignment]) -> None:
         self._block = block
         self._assignments = assignments
         self._used = {0, *(each.low for each in assignments.values())}
@@ -91,14 +91,17 @@ class LoopbackAddresses:
         rows = [(*key, *astuple(each)) for key, each in sorted(self._assignments.items())]
         return json.dumps([self._block, rows]).encode()
 
-    def release(self, key: Key) -> None:
+    def release(self, key: ServiceKey) -> None:
         """Takes a Service's address back, if it has one."""
         if (assignment := self._assignments.pop(key, None)) is not None:
             self._used.discard(assignment.low)
             self.room += assignment.size
 
     def plan(
-        self, service: core.Service, slices: Collection[discovery.EndpointSlice], awaited: Collection[Place]
+        self,
+        service: core.Service,
+        slices: Collection[discovery.EndpointSlice],
+        awaited: Collection[ProxyPort],
     ) -> Plan | None:
         """Decides where a Service is served, or returns None if there is no room for its ports.
 
@@ -110,12 +113,12 @@ class LoopbackAddresses:
             return None
         plan = Plan(self._host(assignment.low))
         for name, port in ports.items():
-            own = Place(port.port, port.protocol or "TCP", plan.host)
+            own = ProxyPort(port.port, port.protocol or "TCP", plan.host)
             error = self._error(own)
             pods = _local_endpoints_on(own, slices)
             if error == errno.EACCES:
                 assignment.ceded[name] = "only root may listen on it"
-            elif (service.metadata.namespace, service.metadata.name) == MASTERS:
+            elif (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE:
                 # Every cluster has this Service, whether or not its owner needs it.
                 assignment.ceded[name] = "the machine's web server may need it"
             elif pods:
@@ -162,12 +165,12 @@ class LoopbackAddresses:
         self.room -= found.size
         return found
 
-    def _substitute(self, own: Place, taken: set[int]) -> int:
+    def _substitute(self, own: ProxyPort, taken: set[int]) -> int:
         first = own.port % 1000
         numbers = (number for number in _SUBSTITUTES[first:] if number not in taken)
         return next((n for n in numbers if not self._error(own._replace(port=n))), _SUBSTITUTES[first])
 
-    def _error(self, place: Place) -> int:
+    def _error(self, place: ProxyPort) -> int:
         """Returns the errno that keeps the proxy from binding a port, or 0.
 
         It tries the block's first address, which no Service has.
@@ -186,7 +189,7 @@ def _low_bytes(service: core.Service) -> int:
         return zlib.crc32(f"{service.metadata.namespace}/{service.metadata.name}".encode()) & 0xFFFF
 
 
-def _local_endpoints_on(place: Place, slices: Collection[discovery.EndpointSlice]) -> set[str]:
+def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointSlice]) -> set[str]:
     """Returns this machine's addresses at which endpoints, ready or not, have the port of `place`."""
     hosts = {
         host

@@ -9,7 +9,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.local import LocalRuntime
@@ -95,7 +95,7 @@ class Fallback:
             parts = (part.run() for part in (self._services, self._files) if part is not None)
             await first_of(self._switched.wait(), *parts)
 
-    def places(self, service: core.Service) -> list[tuple[Place, core.ServicePort]]:
+    def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Where pods find the ports of a Service."""
         return self._services.places(service) if self._services is not None else []
 

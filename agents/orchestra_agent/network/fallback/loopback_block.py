@@ -16,7 +16,7 @@ from typing import Final
 
 from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.base.log import get_logger
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.services.endpoints import ProxyPort
 
 log = get_logger("agent.proxy")
 
@@ -42,7 +42,7 @@ class Block:
             errno.EADDRINUSE, f"{len(LOOPBACK_BLOCKS)} other agents on this machine have all blocks"
         )
 
-    async def serve(self, leave: Callable[[Place], Awaitable[None]]) -> None:
+    async def serve(self, leave: Callable[[ProxyPort], Awaitable[None]]) -> None:
         """Calls `leave` with each place where a pod is about to listen. It runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
@@ -58,7 +58,7 @@ class Block:
                 try:
                     async with asyncio.timeout(_ANSWER_S):
                         port, protocol, host = (await loop.sock_recv(peer, _REQUEST_BYTES)).decode().split()
-                    place = Place(int(port), protocol, str(ip_address(host)))
+                    place = ProxyPort(int(port), protocol, str(ip_address(host)))
                 except (OSError, ValueError) as error:
                     log.warning("cannot read which port another agent needs", why=error)
                 else:
@@ -69,7 +69,7 @@ class Block:
         self._socket.close()
 
 
-async def make_way(place: Place) -> None:
+async def make_way(place: ProxyPort) -> None:
     """Asks all agents of the machine to stop listening on a port, and waits until they have. Bound: 2 s."""
     loop = asyncio.get_running_loop()
     until = loop.time() + _ANSWER_S

@@ -22,8 +22,14 @@ from orchestra_agent.network.fallback.hosts import Name, headless_names
 from orchestra_agent.network.fallback.loopback_block import Block
 from orchestra_agent.network.fallback.remote_endpoints import Detours
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.services.catalog import Key
-from orchestra_agent.network.services.endpoints import Place, Route, node_ports, proxied_ports, routes_of
+from orchestra_agent.network.services.catalog import ServiceKey
+from orchestra_agent.network.services.endpoints import (
+    ProxyPort,
+    ProxyRoute,
+    node_ports,
+    proxied_ports,
+    routes_of,
+)
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
@@ -80,13 +86,13 @@ class LoopbackServices:
         self._addresses = LoopbackAddresses(self._block.number, kept)
         self._detours = Detours()
         self._zone = ""
-        self._plans: dict[Key, Plan] = {}
-        self._headless: dict[Key, list[Name]] = {}
-        self._without_room: dict[Key, None] = {}
+        self._plans: dict[ServiceKey, Plan] = {}
+        self._headless: dict[ServiceKey, list[Name]] = {}
+        self._without_room: dict[ServiceKey, None] = {}
         # The places that are left to pods, each with the loop time until which it is.
-        self._awaited: dict[Place, float] = {}
+        self._awaited: dict[ProxyPort, float] = {}
         # The message of the last event, by Service and reason.
-        self._said: dict[tuple[Key, str], str] = {}
+        self._said: dict[tuple[ServiceKey, str], str] = {}
         self._wake = asyncio.Event()
         # This event is set when the result of `names` has changed.
         self.names_changed = asyncio.Event()
@@ -100,7 +106,7 @@ class LoopbackServices:
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
         self._proxy.route_by(self._routes)
 
-    def places(self, service: core.Service) -> list[tuple[Place, core.ServicePort]]:
+    def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Where this machine's programs find the ports of a Service."""
         key = (service.metadata.namespace, service.metadata.name)
         if key not in self._plans and key not in self._without_room:
@@ -124,7 +130,7 @@ class LoopbackServices:
 
     # -- routes ----------------------------------------------------------------------------------
 
-    def _routes(self, key: Key) -> list[Route]:
+    def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
         service = self._catalog.service(key)
         slices = self._catalog.slices(key)
         self._plan(key, service)
@@ -137,7 +143,7 @@ class LoopbackServices:
                 names = self._headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
             # Connections that are held must outlast the moment in which their port is left to the new pod.
-            unserved = self._unserved(key) if self._catalog.wakes(key) else []
+            unserved = self._unserved(key) if self._catalog.scales_to_zero(key) else []
             why_awake = self._why_awake(key, unserved)
             served = {place for place, _ in places}
             places = places + unserved
@@ -146,7 +152,7 @@ class LoopbackServices:
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 left_out |= not port.nodePort and reachable != route.addresses
-                routes.append(replace(route, addresses=reachable, listens=route.place in served))
+                routes.append(replace(route, addresses=reachable, listens=route.proxy_port in served))
         self._say(key, "Warning", "StaysAwake", why_awake)
         self._say(key, "Warning", "EndpointsUnreachable", _LEFT_OUT if left_out else "")
         if names != self._headless.get(key, []):
@@ -156,12 +162,12 @@ class LoopbackServices:
                 del self._headless[key]
         return routes
 
-    def _unserved(self, key: Key) -> list[tuple[Place, core.ServicePort]]:
+    def _unserved(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Returns the places that clients are told, but where the proxy does not listen."""
         plan = self._plans.get(key)
         return [each for each in plan.told if each not in plan.listen] if plan else []
 
-    def _why_awake(self, key: Key, unserved: list[tuple[Place, core.ServicePort]]) -> str:
+    def _why_awake(self, key: ServiceKey, unserved: list[tuple[ProxyPort, core.ServicePort]]) -> str:
         """Says why the proxy leaves a Service's ports unserved, unless a pod still has time to listen."""
         if not unserved:
             return ""
@@ -170,15 +176,15 @@ class LoopbackServices:
         is_awaited = any(place[:2] == own[:2] for place in self._awaited for own, _ in unserved)
         return "" if is_awaited else _DEAF
 
-    def _headless_names(self, key: Key, listed: list[Name]) -> list[Name]:
+    def _headless_names(self, key: ServiceKey, listed: list[Name]) -> list[Name]:
         """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""
         plan = self._plans.get(key)
         if plan and len({each.address for each in listed}) == 1:
             return [each._replace(address=plan.host) for each in listed if each.name != key[1]]
         near = (each for each in listed if self._detours.node_of(each.address) is None)
-        return [each for each in near if not netns.node.hides(each.address)]
+        return [each for each in near if not netns.pod_network.is_internal_address(each.address)]
 
-    def _plan(self, key: Key, service: core.Service | None) -> None:
+    def _plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
         plan = None
         room = self._addresses.room
@@ -201,7 +207,7 @@ class LoopbackServices:
         self._say(key, "Warning", "TooManyServices", _NO_ROOM if key in self._without_room else "")
         self._say(key, "Normal", "ServedOnLoopback", _describe(plan) if plan else "")
 
-    def _say(self, key: Key, kind: str, reason: str, message: str) -> None:
+    def _say(self, key: ServiceKey, kind: str, reason: str, message: str) -> None:
         """Records an event, unless it repeats the last one. An empty `message` only forgets the last one."""
         before = self._said.pop((key, reason), "")
         service = self._catalog.service(key)
@@ -209,14 +215,16 @@ class LoopbackServices:
             self._said[key, reason] = message
             if message != before:
                 lacks = (
-                    "keeps its pod network from the machine" if netns.node.ranges else "has no pod network"
+                    "keeps its pod network from the machine"
+                    if netns.pod_network.internal_ranges
+                    else "has no pod network"
                 )
                 text = f"node {self._node} {lacks}: it {message}"
                 self._record(service, RecordEvent(kind, reason, text, ""))
 
     # -- ports that pods need --------------------------------------------------------------------
 
-    async def _leave(self, place: Place) -> None:
+    async def _leave(self, place: ProxyPort) -> None:
         self._awaited[place] = asyncio.get_running_loop().time() + _AWAITED_S
         self._wake.set()
         await self._reroute(lambda plan: any(own[:2] == place[:2] for own, _ in plan.listen))
@@ -245,13 +253,15 @@ class LoopbackServices:
 
 def _is_reached(node: str) -> bool:
     """Whether the proxy reaches the pods of the node at this address, through a pod network that is apart."""
-    return bool(netns.node.ranges) and (netns.node.tunnel_source is not None or node.startswith("127."))
+    return bool(netns.pod_network.internal_ranges) and (
+        netns.pod_network.tunnel_source is not None or node.startswith("127.")
+    )
 
 
 def _needs_address(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:
     """A headless Service needs one only if its pods are in a network that is apart."""
     hosts = (host for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
-    if service.spec.clusterIP == "None" and not any(map(netns.node.hides, hosts)):
+    if service.spec.clusterIP == "None" and not any(map(netns.pod_network.is_internal_address, hosts)):
         return False
     return service.spec.type != "ExternalName" and bool(proxied_ports(service))
 

@@ -7,13 +7,13 @@ from ipaddress import ip_address
 from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.fallback.remote_endpoints import Detours
 from orchestra_agent.network.ingress.haproxy.desired import Address, ServicePort
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import Address as Endpoint
 from orchestra_agent.network.services.endpoints import endpoints_of
-from orchestra_agent.network.services.frontends import parsed, reachable, without_nodes
+from orchestra_agent.network.services.frontends import parse_ip, routable_endpoints, without_endpoints_on
 
 
 @dataclass(frozen=True)
@@ -22,7 +22,7 @@ class Standpoint:
 
     node: str
     address: str
-    layout: Layout | None = None
+    layout: NetworkLayout | None = None
     # The nodes that do not answer.
     avoided: frozenset[str] = frozenset()
     # Without a layout, all nodes: their pods are reached through node ports.
@@ -48,7 +48,7 @@ class Standpoint:
         return Detours(self.nodes, self.node)
 
 
-def meant(catalog: ServiceCatalog, key: Key, domain: str) -> Key:
+def meant(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> ServiceKey:
     """Returns the Service of the cluster that an ExternalName stands for, or else `key`."""
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":
@@ -72,19 +72,27 @@ def endpoints(catalog: ServiceCatalog, backend: ServicePort, here: Standpoint) -
     for version in here.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
         listed = endpoints_of(port, slices, here.node, zone=zone, offline=catalog.offline)
-        near = without_nodes(reachable(listed, version, on_loopback=on_loopback), slices, here.avoided)
+        near = without_endpoints_on(
+            routable_endpoints(listed, version, on_loopback=on_loopback), slices, here.avoided
+        )
         if found := here.detours.reachable(near, port.nodePort) if here.nodes else near:
             return frozenset((each.host, each.port) for each in found)
     return frozenset()
 
 
-def waking(catalog: ServiceCatalog, backends: Collection[ServicePort], domain: str) -> dict[ServicePort, Key]:
+def waking(
+    catalog: ServiceCatalog, backends: Collection[ServicePort], domain: str
+) -> dict[ServicePort, ServiceKey]:
     """Returns the backends whose pods may sleep, each with the Service to wake."""
     keys = ((backend, meant(catalog, backend[:2], domain)) for backend in backends)
-    return {backend: key for backend, key in keys if catalog.wakes(key) and _port(catalog, key, backend[2])}
+    return {
+        backend: key
+        for backend, key in keys
+        if catalog.scales_to_zero(key) and _port(catalog, key, backend[2])
+    }
 
 
-def _port(catalog: ServiceCatalog, key: Key, number: int) -> core.ServicePort | None:
+def _port(catalog: ServiceCatalog, key: ServiceKey, number: int) -> core.ServicePort | None:
     ports = service.spec.ports if (service := catalog.service(key)) is not None else ()
     return next((each for each in ports if each.port == number and each.protocol in ("", "TCP")), None)
 
@@ -93,7 +101,7 @@ def _outside(service: core.Service, port: int) -> frozenset[Address]:
     """Returns the name that HAProxy resolves. It checks the result, as this does for an address."""
     name = service.spec.externalName.removesuffix(".")
     port = next((each.targetPort.intVal for each in service.spec.ports if each.port == port), 0) or port
-    if parsed(name) is not None and not reachable([Endpoint(name, port)], 4, on_loopback=False):
+    if parse_ip(name) is not None and not routable_endpoints([Endpoint(name, port)], 4, on_loopback=False):
         return frozenset()
     return frozenset([(name, port)])
 
@@ -104,9 +112,9 @@ class Endpoints:
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
         self._here: Standpoint | None = None
-        self._known: dict[Key, dict[int, frozenset[Address]]] = {}
+        self._known: dict[ServiceKey, dict[int, frozenset[Address]]] = {}
 
-    def forget(self, key: Key) -> bool:
+    def forget(self, key: ServiceKey) -> bool:
         """Notes that a Service or its slices have changed. Returns whether it is a backend."""
         return self._known.pop(key, None) is not None
 

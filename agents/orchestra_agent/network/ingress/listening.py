@@ -17,8 +17,8 @@ from orchestra_agent.network.fallback.loopback_block import make_way
 from orchestra_agent.network.ingress.haproxy.desired import Listener
 from orchestra_agent.network.ingress.ports import EVERYWHERE, Choice, Ports
 from orchestra_agent.network.ingress.reports import port_events
-from orchestra_agent.network.routing.firewall import Firewall
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.routing.firewall import FirewallMonitor
+from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.settings import AgentSettings
 
@@ -35,7 +35,11 @@ class Listening:
     """
 
     def __init__(
-        self, settings: AgentSettings, notes: Path, firewall: Firewall, say: Callable[[RecordEvent], None]
+        self,
+        settings: AgentSettings,
+        notes: Path,
+        firewall: FirewallMonitor,
+        say: Callable[[RecordEvent], None],
     ) -> None:
         self._node = settings.name
         self._ports = Ports(settings.proxy_ports)
@@ -65,7 +69,7 @@ class Listening:
         known = {*before.listening, *before.unserved} if is_bound else set()
         for front in given[0]:
             if not (is_local or front.target_port or front.name in known):
-                await make_way(Place(self._ports.own_port(front), "TCP", address))
+                await make_way(ProxyPort(self._ports.own_port(front), "TCP", address))
         choice = await asyncio.to_thread(self._ports.choose, *given, before, is_bound=is_bound)
         self._last = choice, given, now
         self._note(choice)

@@ -32,7 +32,7 @@ from orchestra_agent.network.ingress.route_pieces import Pieces
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
-from orchestra_agent.network.services.catalog import Key
+from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ class ProxyKeeper:
             self._changed()
         return self._progress.after(settling)
 
-    def _service_changed(self, key: Key) -> None:
+    def _service_changed(self, key: ServiceKey) -> None:
         if self._endpoints.forget(key):
             self._changed()
 
@@ -158,7 +158,7 @@ class ProxyKeeper:
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
         """The pods that the node needs. The last one listens on the machine's ports."""
-        is_apart = netns.node.is_apart and self._network.pods.layout is not None
+        is_apart = netns.pod_network.is_rootless and self._network.pods.layout is not None
         return (self._proxy, self._relay) if is_apart else (self._proxy,)
 
     async def _serve(self, program: Program) -> bool:
@@ -267,7 +267,7 @@ class ProxyKeeper:
         pieces = self.pieces
         layout = self._network.pods.layout
         nodes = () if layout else tuple(network.topology.nodes.values())
-        avoided = frozenset(network.pods.rules.avoided)
+        avoided = frozenset(network.pods.rules.unreachable_nodes)
         if (
             here := Standpoint(
                 self._node, self._context.node.address, layout, avoided, nodes, network.pods.domain
@@ -275,7 +275,7 @@ class ProxyKeeper:
         ) != self._here:
             self._here = here
         if (given := (self._progress.asked, choice, self._here)) != self._wanted_from:
-            families = layout.families if layout and not netns.node.is_apart else ()
+            families = layout.families if layout and not netns.pod_network.is_rootless else ()
             self._wanted_from = given
             self._wanted = Wanted(
                 listeners(pieces.fronts, choice),

@@ -19,7 +19,7 @@ from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import Address
 from orchestra_agent.network.kernel.netstat import program_on_port
-from orchestra_agent.network.kernel.sockets import bind_error, hold_name
+from orchestra_agent.network.kernel.sockets import bind_error, try_lock_name
 
 EVERYWHERE: Final = ("0.0.0.0", "::")
 _LOCALHOST: Final = ("127.0.0.1", "::1")
@@ -216,7 +216,7 @@ def _holder(host: str, port: int) -> str:
 
 
 def _claim(name: str) -> socket.socket | None:
-    return hold_name(f"orchestra-localhost-{name}")
+    return try_lock_name(f"orchestra-localhost-{name}")
 
 
 @contextlib.contextmanager

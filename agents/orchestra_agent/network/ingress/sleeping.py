@@ -15,7 +15,7 @@ from orchestra_agent.network.ingress.last_use import Use
 from orchestra_agent.network.ingress.request_holder import RequestHolder
 from orchestra_agent.network.scale_to_zero.held_connections import HeldConnections
 from orchestra_agent.network.scale_to_zero.waker import Sleepers
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.proxy")
 
@@ -47,21 +47,21 @@ class SleepingRoutes:
         self._counters = counters
         self._now = asyncio.get_running_loop().time
         # The Service of each port that has or had a route. A WebSocket outlasts its route.
-        self._watched: dict[ServicePort, Key] = {}
+        self._watched: dict[ServicePort, ServiceKey] = {}
         self._use = Use()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
         sleepers.add_source(self.idle_ms)
 
-    def want(self, wanted: Wanted, waking: Mapping[ServicePort, Key]) -> Wanted:
+    def want(self, wanted: Wanted, waking: Mapping[ServicePort, ServiceKey]) -> Wanted:
         """Returns what HAProxy is to serve. `waking` has the backends that wake, each with its Service."""
         catalog = self._catalog
         self._watched = {
-            port: key for port, key in (self._watched | dict(waking)).items() if catalog.wakes(key)
+            port: key for port, key in (self._watched | dict(waking)).items() if catalog.scales_to_zero(key)
         }
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
             self._reader = asyncio.create_task(self._read_while_awake())
-        asleep = {"/".join(key) for key in waking.values() if catalog.sleeps(key)}
+        asleep = {"/".join(key) for key in waking.values() if catalog.is_asleep(key)}
         return self.holder.prepare(wanted, _named(waking), asleep)
 
     def close(self) -> None:
@@ -83,11 +83,11 @@ class SleepingRoutes:
     def _wake(self, service: str) -> None:
         # The gates follow the catalog only with the keeper's next step.
         namespace, _, name = service.partition("/")
-        if self._catalog.sleeps((namespace, name)):
+        if self._catalog.is_asleep((namespace, name)):
             self._sleepers.wake(service)
 
     def _is_any_awake(self) -> bool:
-        return any(not self._catalog.sleeps(key) for key in self._watched.values())
+        return any(not self._catalog.is_asleep(key) for key in self._watched.values())
 
     async def _read_while_awake(self) -> None:
         pause_s = _PAUSE_S
@@ -111,7 +111,7 @@ class SleepingRoutes:
                 self._use.note(counters, _named(self._watched), endpoints, self._now())
             return True
 
-    def _endpoints(self, key: Key) -> list[Address]:
+    def _endpoints(self, key: ServiceKey) -> list[Address]:
         """Returns all endpoints of a Service. An old worker may be at one that is no longer ready."""
         return [
             (address, port.port)
@@ -122,5 +122,5 @@ class SleepingRoutes:
         ]
 
 
-def _named(ports: Mapping[ServicePort, Key]) -> dict[ServicePort, str]:
+def _named(ports: Mapping[ServicePort, ServiceKey]) -> dict[ServicePort, str]:
     return {port: "/".join(key) for port, key in ports.items()}

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from typing import Final, ParamSpec, TypeVar
 
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import Ip, Range
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: netdevice(7).
@@ -24,35 +24,35 @@ T = TypeVar("T")
 
 
 @dataclass
-class NodeNamespace:
+class PodNetworkNamespace:
     """Where the pod network is. Root's is in the machine's network, and an ordinary user's is apart."""
 
     # A descriptor of the namespace if it is apart, otherwise -1.
-    namespace: int = -1
+    fd: int = -1
     # The addresses that are reached only from that namespace.
-    ranges: Sequence[Range] = ()
+    internal_ranges: Sequence[IpNetwork] = ()
     # If it has a tunnel to other machines, the address that slirp4netns turns into the machine's.
     tunnel_source: Ip | None = None
     # Why an ordinary user's agent has none.
-    why_not: str = ""
+    unavailable_reason: str = ""
 
     @property
-    def is_apart(self) -> bool:
+    def is_rootless(self) -> bool:
         """Whether the pod network is in another namespace than this process."""
-        return self.namespace >= 0
+        return self.fd >= 0
 
-    def hides(self, host: str) -> bool:
+    def is_internal_address(self, host: str) -> bool:
         """Returns whether a host is in one of the `ranges`."""
         try:
-            return any(ip_address(host) in each for each in self.ranges)
+            return any(ip_address(host) in each for each in self.internal_ranges)
         except ValueError:
             return False
 
 
-node: Final = NodeNamespace()
+pod_network: Final = PodNetworkNamespace()
 
 
-def call(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Calls a function in a network namespace, and waits for it. Raises: OSError."""
     if syscalls.is_host_root():
         with entered(namespace):
@@ -63,37 +63,41 @@ def call(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P.kw
         return thread.submit(function, *args, **kwargs).result()
 
 
-def of_node(function: Callable[P, T]) -> Callable[P, T]:
+def in_pod_network(function: Callable[P, T]) -> Callable[P, T]:
     """Makes a function run in the namespace of the node's pod network."""
 
     @wraps(function)
     def there(*args: P.args, **kwargs: P.kwargs) -> T:
-        return call(node.namespace, function, *args, **kwargs) if node.is_apart else function(*args, **kwargs)
+        return (
+            call_in(pod_network.fd, function, *args, **kwargs)
+            if pod_network.is_rootless
+            else function(*args, **kwargs)
+        )
 
     return there
 
 
-def node_socket(family: int, kind: int, protocol: int) -> socket.socket:
+def pod_network_socket(family: int, kind: int, protocol: int) -> socket.socket:
     """Opens a socket in the namespace of the node's pod network. Raises: OSError."""
-    return of_node(socket.socket)(family, kind, protocol)
+    return in_pod_network(socket.socket)(family, kind, protocol)
 
 
 def socket_towards(host: str, kind: int, protocol: int = 0) -> socket.socket:
     """Makes a socket that does not block, in the namespace from which a host is reached. Raises: OSError."""
-    make = of_node(socket.socket) if node.hides(host) else socket.socket
+    make = in_pod_network(socket.socket) if pod_network.is_internal_address(host) else socket.socket
     made = make(socket.AF_INET6 if ":" in host else socket.AF_INET, kind, protocol)
     made.setblocking(False)
     return made
 
 
-def new() -> int:
+def create() -> int:
     """Makes an empty network namespace, and opens it. Raises: OSError."""
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.unshare, syscalls.CLONE_NEWNET).result()
-        return thread.submit(current).result()
+        return thread.submit(open_current).result()
 
 
-def current() -> int:
+def open_current() -> int:
     """Opens this thread's network namespace. The caller must close the descriptor."""
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
@@ -105,7 +109,7 @@ def entered(namespace: int | None) -> Iterator[None]:
     If `namespace` is None, it makes a new one, with its loopback device up. A coroutine must not await inside
     the block, because other tasks would then run in that namespace. Raises: OSError.
     """
-    home = current()
+    home = open_current()
     try:
         if namespace is None:
             syscalls.unshare(syscalls.CLONE_NEWNET)

@@ -24,12 +24,12 @@ class ListeningSocket:
     # The inode by which the socket appears in /proc/PID/fd.
     inode: int = 0
 
-    def answers_at(self, address: str) -> bool:
+    def listens_on(self, address: str) -> bool:
         """Whether it listens on this address, or on all."""
         return self.address in (address, "0.0.0.0", "::")
 
 
-def parse(lines: Iterable[str], protocol: str, state: str) -> Iterator[ListeningSocket]:
+def parse_table(lines: Iterable[str], protocol: str, state: str) -> Iterator[ListeningSocket]:
     """The listening sockets in a table, whose first line (the headings) is left out."""
     for line in lines:
         words = line.split()
@@ -56,7 +56,7 @@ def listening_sockets() -> set[ListeningSocket]:
         # The file is missing where the kernel has no IPv6.
         with contextlib.suppress(OSError), Path(f"/proc/net/{name}").open() as table:
             next(table, "")
-            found.update(parse(table, protocol, state))
+            found.update(parse_table(table, protocol, state))
     return found
 
 
@@ -66,7 +66,7 @@ def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:
         f"socket:[{one.inode}]"
         for one in listening_sockets()
         if one.protocol == protocol and one.port == port
-        if one.answers_at(address) or address in ("0.0.0.0", "::")
+        if one.listens_on(address) or address in ("0.0.0.0", "::")
     }
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         # The process has ended, or belongs to another user.

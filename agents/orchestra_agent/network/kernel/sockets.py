@@ -25,7 +25,7 @@ def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.so
 async def connect(protocol: Callable[[], asyncio.Protocol], host: str, port: int) -> asyncio.Transport:
     """Connects to an endpoint from the network that has it. Raises: OSError, ValueError, OverflowError."""
     loop = asyncio.get_running_loop()
-    if not netns.node.hides(host):
+    if not netns.pod_network.is_internal_address(host):
         return (await loop.create_connection(protocol, host, port))[0]
     # asyncio turns off Nagle's algorithm only for a socket that names its protocol.
     made = netns.socket_towards(host, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -50,7 +50,7 @@ def bind_error(host: str, port: int, protocol: str) -> int:
     return 0
 
 
-def hold_name(name: str) -> socket.socket | None:
+def try_lock_name(name: str) -> socket.socket | None:
     """Returns an abstract Unix socket that holds a name on this machine, or None if another one does."""
     lock = socket.socket(socket.AF_UNIX)
     try:

@@ -24,7 +24,7 @@ from orchestra_agent.network.load_balancer.candidates import announced_addresses
 from orchestra_agent.network.load_balancer.interfaces import Interfaces
 from orchestra_agent.network.load_balancer.service_health import HealthChecks
 from orchestra_agent.network.load_balancer.speaker import Speaker, Standing
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.announcer")
@@ -65,10 +65,10 @@ class Announcer:
         self._pool: str | None = None
         self._is_healthy = is_healthy
         self._wake = asyncio.Event()
-        self._changed: set[Key] = set()
-        self._addresses: dict[Key, set[bytes]] = {}
+        self._changed: set[ServiceKey] = set()
+        self._addresses: dict[ServiceKey, set[bytes]] = {}
         # Maps each address to its Services, and each of those to whether it lets this node hold the address.
-        self._owners: dict[bytes, dict[Key, bool]] = {}
+        self._owners: dict[bytes, dict[ServiceKey, bool]] = {}
         # Maps each address to its link, or to the reason why it has none.
         self._places: dict[bytes, Link | str] = {}
         self._speakers: dict[Link, Speaker] = {}
@@ -107,7 +107,7 @@ class Announcer:
             self._wake.set()
 
     def set_pool(self, pool: str | None) -> None:
-        """Sets the addresses that the node may announce, as `Layout.pool` has them."""
+        """Sets the addresses that the node may announce, as `Layout.load_balancer_pool` has them."""
         if pool != self._pool:
             self._pool = pool
             self._changed.update(self._catalog.service_keys())
@@ -115,7 +115,7 @@ class Announcer:
 
     # -- Services and interfaces -----------------------------------------------------------------
 
-    def _service_changed(self, key: Key) -> None:
+    def _service_changed(self, key: ServiceKey) -> None:
         self._changed.add(key)
         self._wake.set()
 
@@ -248,14 +248,14 @@ class Announcer:
         for key in self._owners.get(address, ()):
             self._event(key, kind, reason, message)
 
-    def _health_port(self, key: Key, port: int, why: str) -> None:
+    def _health_port(self, key: ServiceKey, port: int, why: str) -> None:
         where = f"health checks on port {port}"
         if why:
             self._event(key, "Warning", "NodePortTaken", f"node {self._node} cannot answer {where}: {why}")
         else:
             self._event(key, "Normal", "NodePortServed", f"node {self._node} answers {where} again")
 
-    def _event(self, key: Key, kind: str, reason: str, message: str) -> None:
+    def _event(self, key: ServiceKey, kind: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
             self._record(service, RecordEvent(kind, reason, message, ""))

@@ -6,7 +6,7 @@ from ipaddress import ip_address
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import in_pool
-from orchestra_agent.network.services.endpoints import has_endpoints, is_asleep
+from orchestra_agent.network.services.endpoints import has_ready_endpoints, is_asleep
 
 
 def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
@@ -53,7 +53,7 @@ def is_candidate(service: core.Service, slices: Collection[discovery.EndpointSli
     if service.spec.externalTrafficPolicy != "Local" or weight(slices, node) > 0:
         return True
     # While no node has a ready pod, the address stays with those whose terminating pods still serve.
-    return not has_endpoints(slices) and any(
+    return not has_ready_endpoints(slices) and any(
         endpoint.nodeName == node and is_last_resort(endpoint)
         for each in slices
         for endpoint in each.endpoints

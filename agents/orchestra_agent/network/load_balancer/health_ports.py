@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
-from orchestra_agent.network.pod_network.host_ports import Claim
+from orchestra_agent.network.pod_network.host_ports import HostPortKey
 
 if TYPE_CHECKING:
     from orchestra_agent.network.load_balancer.health_responder import Reply, Responder
@@ -48,7 +48,7 @@ class HealthPorts:
             self._address = address
             self._changed.set()
 
-    def yield_to(self, claims: Iterable[Claim]) -> None:
+    def yield_to(self, claims: Iterable[HostPortKey]) -> None:
         """Leaves a port to the pod that has it as a hostPort, for as long as it is among the `claims`."""
         yielded = {port for protocol, _, port in claims if protocol == "TCP"} & {self._port, STATUS_PORT}
         if yielded != self._yielded:

@@ -5,7 +5,7 @@ from typing import Self
 
 from orchestra.base.records import dataclass
 from orchestra.linux import rtnetlink
-from orchestra.linux.ip import Ip, Range
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import Link
 
 
@@ -14,7 +14,7 @@ class Interfaces:
     """A snapshot of the Ethernet networks that the machine is on."""
 
     # Each network with its interface, the best match first.
-    networks: tuple[tuple[Range, Link], ...] = ()
+    networks: tuple[tuple[IpNetwork, Link], ...] = ()
     # The machine's own addresses in these networks.
     own: frozenset[Ip] = frozenset()
 
@@ -22,13 +22,13 @@ class Interfaces:
     def read(cls) -> Self:
         """Reads the current state from the kernel. Raises: OSError."""
         with rtnetlink.Rtnetlink() as kernel:
-            links = {link.number: link for link in kernel.links() if link.is_ethernet}
+            links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))
             if (route.kind, route.table, route.via) == (rtnetlink.UNICAST, rtnetlink.MAIN_TABLE, None)
-            if route.link in links and route.to.prefixlen and route.protocol != rtnetlink.OUR_PROTOCOL
+            if route.link in links and route.to.prefixlen and route.protocol != rtnetlink.ORCHESTRA_PROTOCOL
         )
         local = (route.to.network_address for route in routes if route.kind == rtnetlink.LOCAL)
         return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))

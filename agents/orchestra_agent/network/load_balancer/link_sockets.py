@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from orchestra.linux import arp_ndp
-from orchestra.linux.netlink import Netlink, attributes
+from orchestra.linux.netlink import Netlink, decode_attributes
 from orchestra.linux.rtnetlink import Link
 from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
 from orchestra_agent.network.load_balancer import advertisements
@@ -51,7 +51,7 @@ class LinkSockets:
             self._stack = stack.pop_all()
         # The sockets that the caller must poll for input.
         self.readers = (self._peers, self._siblings, *self._questions.values())
-        self._link_tag = link.number.to_bytes(4)
+        self._link_tag = link.ifindex.to_bytes(4)
         # A socket for each block, because the kernel limits the groups of one socket.
         self._members: dict[bytes, socket.socket] = {}
         self._joined: Blocks = {}
@@ -69,7 +69,9 @@ class LinkSockets:
     def send(self, frame: arp_ndp.Frame, device: str = "") -> None:
         """Sends a frame, which may get lost."""
         try:
-            self._peers.sendto(frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.to))
+            self._peers.sendto(
+                frame.payload, (device or self._link.name, frame.ether_type, 0, 0, frame.destination_mac)
+            )
         except OSError as error:
             if error.errno not in _PASSING:
                 raise
@@ -86,17 +88,17 @@ class LinkSockets:
                 ):
                     yield found, reader is self._siblings
 
-    def questions(self) -> Iterator[arp_ndp.Question]:
+    def questions(self) -> Iterator[arp_ndp.AddressQuery]:
         """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
         for kind, reader in self._questions.items():
             for payload, mac in _read(reader, self._link.name):
-                if found := arp_ndp.decode_question(kind, payload, mac):
+                if found := arp_ndp.decode_query(kind, payload, mac):
                     yield found
 
     def packets_received(self) -> int:
         """Returns how many packets the interface has received, from the kernel's counter."""
-        request = struct.pack("=4xII", self._link.number, 1 << _IFLA_STATS_LINK_64 - 1)
-        counters = attributes(self._netlink.ask(_RTM_GETSTATS, request)[0], len(request))
+        request = struct.pack("=4xII", self._link.ifindex, 1 << _IFLA_STATS_LINK_64 - 1)
+        counters = decode_attributes(self._netlink.request(_RTM_GETSTATS, request)[0], len(request))
         return int(struct.unpack_from("=Q", counters[_IFLA_STATS_LINK_64])[0])
 
     def listen_for(self, addresses: Blocks) -> None:
@@ -112,7 +114,7 @@ class LinkSockets:
             (socket.IPV6_JOIN_GROUP, without(wanted, self._joined)),
         ):
             for address in addresses_in(changed):
-                request = arp_ndp.solicited_node_group(address) + struct.pack("=I", self._link.number)
+                request = arp_ndp.solicited_node_group(address) + struct.pack("=I", self._link.ifindex)
                 self._members[address[:-1]].setsockopt(socket.IPPROTO_IPV6, option, request)
         for prefix in self._members.keys() - wanted.keys():
             self._members.pop(prefix).close()

@@ -13,8 +13,8 @@ from http import HTTPStatus
 from orchestra.pb import core
 from orchestra_agent.network.load_balancer.candidates import local_endpoints, weight
 from orchestra_agent.network.load_balancer.health_responder import Reply, Responder
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 
 
@@ -29,20 +29,20 @@ class HealthChecks:
         self,
         catalog: ServiceCatalog,
         node: str,
-        on_port: Callable[[Key, int, str], None],
+        on_port: Callable[[ServiceKey, int, str], None],
         is_healthy: Callable[[], bool],
     ) -> None:
         self._catalog = catalog
         self._node = node
         self._on_port = on_port
         self._is_healthy = is_healthy
-        self.ports: dict[Key, int] = {}
-        self._keys: dict[Place, Key] = {}
+        self.ports: dict[ServiceKey, int] = {}
+        self._keys: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = Responder()
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
-    def set(self, key: Key, service: core.Service | None) -> None:
+    def set(self, key: ServiceKey, service: core.Service | None) -> None:
         """Notes a Service's health check port, or that it has none. The next `sync` acts on it."""
         port = service.spec.healthCheckNodePort if service is not None else 0
         self._changed |= self.ports.pop(key, 0) != port
@@ -53,7 +53,7 @@ class HealthChecks:
         """Listens on the ports at the node's address."""
         await self._listeners.move(address)
         if self._changed:
-            self._keys = {Place(port): key for key, port in self.ports.items()}
+            self._keys = {ProxyPort(port): key for key, port in self.ports.items()}
             self._changed = False
             await self._listeners.listen(self._keys)
 
@@ -62,14 +62,14 @@ class HealthChecks:
         self._responder.close()
         await self._listeners.close()
 
-    def _report(self, place: Place, why: str) -> None:
+    def _report(self, place: ProxyPort, why: str) -> None:
         if place in self._keys:
             self._on_port(self._keys[place], place.port, why)
 
-    def _accept(self, place: Place) -> asyncio.Protocol:
+    def _accept(self, place: ProxyPort) -> asyncio.Protocol:
         return self._responder.accept(partial(self._reply, self._keys.get(place, ("", ""))))
 
-    def _reply(self, key: Key, path: str) -> Reply:
+    def _reply(self, key: ServiceKey, path: str) -> Reply:
         """Every path gets the same answer."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()

@@ -149,7 +149,7 @@ class Speaker:
             self._election.hear(advertisement, is_sibling=is_sibling)
         for question in self._sockets.questions():
             if contains(self._election.held, question.target):
-                self._sockets.send(arp_ndp.answer(question, self._mac))
+                self._sockets.send(arp_ndp.reply_frame(question, self._mac))
 
     def _step(self) -> None:
         before, self._packets = self._packets, self._sockets.packets_received()
@@ -171,7 +171,7 @@ class Speaker:
         burst = list(itertools.islice(addresses_in(waiting), _BURST))
         self._unannounced = without(waiting, blocks_of(burst))
         for address in burst:
-            self._sockets.send(arp_ndp.announcement(address, self._mac))
+            self._sockets.send(arp_ndp.announcement_frame(address, self._mac))
 
     def _report(self, known: Blocks) -> None:
         self._unheld.append(self._election.unheld(known))

@@ -19,12 +19,12 @@ from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra_agent.network.addressing.layout import (
     CLOSE_WAIT_SECONDS,
     DNS_PORT,
-    GATEWAYS,
-    PODS,
+    GATEWAY_DEVICE_PREFIX,
+    POD_DEVICE_PREFIX,
     VXLAN_PORT,
-    Family,
-    Layout,
-    tunnel_id,
+    FamilyRanges,
+    NetworkLayout,
+    vni_of,
 )
 
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
@@ -38,31 +38,31 @@ _DRAWN: Final = 0x4F52
 _DRAWS: Final = 8
 
 
-def keyword(version: int) -> str:
+def family_keyword(version: int) -> str:
     """Returns nft's keyword for an IP version, which names both the table's family and the IP header."""
     return "ip" if version == 4 else "ip6"
 
 
 def address_and_port(version: int, protocol: int) -> str:
     """Returns the nft expression for the destination address and port of a packet of one protocol."""
-    return f"{keyword(version)} daddr . {PROTOCOL_NAMES[protocol]} dport"
+    return f"{family_keyword(version)} daddr . {PROTOCOL_NAMES[protocol]} dport"
 
 
-def drawn(number: int) -> str:
+def endpoint_key(number: int) -> str:
     """Returns the key of the endpoint with this number."""
     return f"{_DRAWN:x}:{number:x}"
 
 
-def drawing_rules(version: int, protocol: int, count: int, endpoints: str) -> list[str]:
+def load_balancing_rules(version: int, protocol: int, count: int, endpoints: str) -> list[str]:
     """Returns the rules that send a connection to one of `count` endpoints in the map `endpoints`."""
     draw = f"meta priority set numgen random mod {count} offset {_DRAWN << 16}"
     send = f"dnat to {address_and_port(version, protocol)} . meta priority map @{endpoints}"
     rules = ["jump impatient", draw]
     if PROTOCOL_NAMES[protocol] == "tcp" and count > 1:
-        attempt = f"{keyword(version)} saddr . tcp sport . meta priority"
+        attempt = f"{family_keyword(version)} saddr . tcp sport . meta priority"
         rules += [f"{attempt} @tried {draw}"] * (_DRAWS - 1) + [f"add @tried {{ {attempt} }}"]
     # A transaction between a packet's two look-ups may have removed the last number.
-    return [*rules, send, f"meta priority set {drawn(0)} {send}", "drop"]
+    return [*rules, send, f"meta priority set {endpoint_key(0)} {send}", "drop"]
 
 
 def _endpoint_maps(version: int) -> str:
@@ -79,7 +79,7 @@ def _endpoint_maps(version: int) -> str:
     )
 
 
-def base_table(layout: Layout, family: Family, *, with_timeouts: bool) -> str:
+def base_table(layout: NetworkLayout, family: FamilyRanges, *, with_timeouts: bool) -> str:
     """Returns the nft text of the table for one IP family, without any Service.
 
     `with_timeouts` says that the kernel has CONFIG_NF_CONNTRACK_TIMEOUT.
@@ -91,22 +91,22 @@ def base_table(layout: Layout, family: Family, *, with_timeouts: bool) -> str:
         _guards(layout, family),
         _retries(layout, family, with_timeouts),
     )
-    return f"table {keyword(family.version)} {layout.names.table} {{{''.join(parts)}}}"
+    return f"table {family_keyword(family.version)} {layout.names.table} {{{''.join(parts)}}}"
 
 
 def _if(wanted: object, rule: str) -> str:
     return rule if wanted else ""
 
 
-def _each_service_range(family: Family, rule: str) -> str:
-    return "\n".join(rule.replace("RANGE", str(each)) for each in family.services)
+def _each_service_range(family: FamilyRanges, rule: str) -> str:
+    return "\n".join(rule.replace("RANGE", str(each)) for each in family.service_cidrs)
 
 
-def _sets(layout: Layout, family: Family) -> str:
-    ip = keyword(family.version)
+def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
+    ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
-    hairpins = ", ".join(f"{pod} . {pod}" for pod in (str(family.own[at]) for at in layout.pod_numbers))
+    hairpins = ", ".join(f"{pod} . {pod}" for pod in (str(family.node_cidr[at]) for at in layout.pod_numbers))
     return f"""
     map services {{ type {frontend} : verdict; }}
     map outside_services {{ type {frontend} : verdict; }}
@@ -125,10 +125,11 @@ def _sets(layout: Layout, family: Family) -> str:
     """
 
 
-def _destinations(layout: Layout, family: Family) -> str:
-    ip = keyword(family.version)
+def _destinations(layout: NetworkLayout, family: FamilyRanges) -> str:
+    ip = family_keyword(family.version)
     names = layout.names
     key = f"{ip} daddr . meta l4proto . th dport"
+    from_own_pod = f'iifname "{names.pod_device_prefix}*"'
     has_node = layout.address.version == family.version
     on_loopback = has_node and layout.address.is_loopback
     return f"""
@@ -137,15 +138,15 @@ def _destinations(layout: Layout, family: Family) -> str:
         # A connection that is older than the tracking goes on as it began.
         tcp flags & syn == 0 return
         # Another node on this machine serves its own pods.
-        iifname "{PODS}*" iifname != "{names.pods}*" fib daddr type != local return
-        {ip} saddr != {family.pods} {key} vmap @outside_services
+        iifname "{POD_DEVICE_PREFIX}*" iifname != "{names.pod_device_prefix}*" fib daddr type != local return
+        {ip} saddr != {family.cluster_cidr} {key} vmap @outside_services
         goto look_up
     }}
     chain from_host {{
         type nat hook output priority -100;
         tcp flags & syn == 0 return
         # The route says which node of this machine serves the host.
-        oifname "{GATEWAYS}*" oifname != "{names.gateway}" return
+        oifname "{GATEWAY_DEVICE_PREFIX}*" oifname != "{names.gateway_device}" return
         # As with kube-proxy, the traffic policy Local does not apply to the node's own programs. But a node
         # on loopback has no other outside clients than the machine's.
         {_if(on_loopback, f"{ip} daddr {layout.address} {key} vmap @outside_services")}
@@ -160,33 +161,33 @@ def _destinations(layout: Layout, family: Family) -> str:
         {_if(family.version == 6, "ip6 daddr ::1 return")}
         # The machine's resolver may be restarting, or not have started yet.
         {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {WITH_PORTS} th dport {DNS_PORT} return")}
-        iifname "{names.pods}*" {ip} daddr {family.trial_address} dnat to {family.gateway}
+        {from_own_pod} {ip} daddr {family.firewall_test_address} dnat to {family.gateway}
         fib daddr type local {WITH_PORTS} dnat to meta l4proto . th dport map @host_ports
     }}
     """
 
 
-def _sources(layout: Layout, family: Family) -> str:
+def _sources(layout: NetworkLayout, family: FamilyRanges) -> str:
     """Returns the chains for source NAT.
 
     A client keeps its own address unless the answer would then not come back through this node.
     """
-    ip = keyword(family.version)
+    ip = family_keyword(family.version)
     node = layout.address
     to_own_node_port = (
-        f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel}" return'
+        f'{ip} saddr {node} ct original {ip} daddr {node} oifname != "{layout.names.tunnel_device}" return'
     )
     return f"""
     chain leaving {{
         type nat hook postrouting priority 100;
-        meta priority & ffff:0 == {drawn(0)} meta priority set none
+        meta priority & ffff:0 == {endpoint_key(0)} meta priority set none
         oifname "lo" return
-        {_if(family.version == 4, f"ip saddr 127.0.0.0/8 ip daddr {family.pods} goto hide_client")}
+        {_if(family.version == 4, f"ip saddr 127.0.0.0/8 ip daddr {family.cluster_cidr} goto hide_client")}
         {ip} saddr . {ip} daddr @hairpins goto hide_client
-        oifname "{PODS}*" return
-        {ip} saddr {family.own} {ip} daddr != {family.pods} goto hide_client
-        {ip} saddr {family.own} return
-        iifname "{PODS}*" return
+        oifname "{POD_DEVICE_PREFIX}*" return
+        {ip} saddr {family.node_cidr} {ip} daddr != {family.cluster_cidr} goto hide_client
+        {ip} saddr {family.node_cidr} return
+        iifname "{POD_DEVICE_PREFIX}*" return
         {_each_service_range(family, f"ct original {ip} daddr RANGE goto hide_client")}
         # The answer to a program of the node finds its way back, unless it would need the tunnel.
         {_if(node.version == family.version, to_own_node_port)}
@@ -195,7 +196,7 @@ def _sources(layout: Layout, family: Family) -> str:
         {_was_exposed(ip)} goto hide_client
     }}
     chain hide_client {{
-        {ip} daddr {family.pods} snat to {family.gateway} fully-random
+        {ip} daddr {family.cluster_cidr} snat to {family.gateway} fully-random
         masquerade fully-random
     }}
     """
@@ -205,23 +206,26 @@ def _was_exposed(ip: str) -> str:
     return f"{WITH_PORTS} ct original {ip} daddr . meta l4proto . ct original proto-dst @exposed"
 
 
-def _guards(layout: Layout, family: Family) -> str:
-    ip = keyword(family.version)
+def _guards(layout: NetworkLayout, family: FamilyRanges) -> str:
+    ip = family_keyword(family.version)
     names = layout.names
     nodes = layout.loopback_nodes
     but_nodes = _if(nodes, f"ip daddr != {nodes}")
     to_local_master = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
-    private = f'oifname "{names.pods}*" iifname != "{PODS}*" ct state new ct status & dnat == 0 drop'
+    private = (
+        f'oifname "{names.pod_device_prefix}*" iifname != "{POD_DEVICE_PREFIX}*" '
+        "ct state new ct status & dnat == 0 drop"
+    )
     return f"""
     chain received {{
         type filter hook prerouting priority -150;
         {_REFUSAL} jump refused
         # A pod must not slip packets into another's flow. TCP has its sequence numbers against that.
-        meta l4proto != 6 iifname "{names.pods}*" fib saddr . iif oif missing drop
+        meta l4proto != 6 iifname "{names.pod_device_prefix}*" fib saddr . iif oif missing drop
         ct state established return
-        iifname "{names.pods}*" goto from_pod
+        iifname "{names.pod_device_prefix}*" goto from_pod
         # DNS is for the cluster.
-        {ip} daddr {family.gateway} {ip} saddr != {family.pods} iifname != "lo" {WITH_PORTS} drop
+        {ip} daddr {family.gateway} {ip} saddr != {family.cluster_cidr} iifname != "lo" {WITH_PORTS} drop
     }}
     chain from_pod {{
         fib saddr . iif oif missing drop
@@ -235,14 +239,14 @@ def _guards(layout: Layout, family: Family) -> str:
         type filter hook forward priority 0;
         # The pods of a node on loopback are as private as the node.
         {_if(layout.address.is_loopback, private)}
-        tcp flags & syn == syn {ip} daddr {family.pods} tcp option maxseg size set rt mtu
-        tcp flags & syn == syn {ip} saddr {family.pods} tcp option maxseg size set rt mtu
+        tcp flags & syn == syn {ip} daddr {family.cluster_cidr} tcp option maxseg size set rt mtu
+        tcp flags & syn == syn {ip} saddr {family.cluster_cidr} tcp option maxseg size set rt mtu
     }}
     """
 
 
-def _retries(layout: Layout, family: Family, with_timeouts: bool) -> str:
-    ip = keyword(family.version)
+def _retries(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bool) -> str:
+    ip = family_keyword(family.version)
     client = f"ct original {ip} saddr . ct original proto-src"
     once, twice = (
         f"meta l4proto 6 add @waiting {{ {client} limit rate 1/hour burst {times} packets }} drop"
@@ -271,25 +275,25 @@ def _retries(layout: Layout, family: Family, with_timeouts: bool) -> str:
     chain refused {{
         {_if(layout.address.version == family.version, new_node_port)}
         ct status & dnat == 0 return
-        ct original {ip} saddr {family.own} {twice}
-        ct original {ip} saddr != {family.pods} {_was_exposed(ip)} {twice}
+        ct original {ip} saddr {family.node_cidr} {twice}
+        ct original {ip} saddr != {family.cluster_cidr} {_was_exposed(ip)} {twice}
     }}
     """
 
 
-def tunnel_guard(layout: Layout) -> str:
+def tunnel_guard(layout: NetworkLayout) -> str:
     """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
     version = layout.address.version
-    vni = tunnel_id(layout.families[0].own)
-    return f"""table {keyword(version)} {layout.names.table} {{
+    vni = vni_of(layout.families[0].node_cidr)
+    return f"""table {family_keyword(version)} {layout.names.table} {{
     set nodes {{ type ipv{version}_addr; }}
     chain tunnelled {{
         type filter hook input priority 0;
-        udp dport {VXLAN_PORT} @th,96,24 {vni} {keyword(version)} saddr != @nodes drop
+        udp dport {VXLAN_PORT} @th,96,24 {vni} {family_keyword(version)} saddr != @nodes drop
     }}
     # A pod's packet would leave with its node's address.
     chain not_tunnelled {{
         type filter hook forward priority 0;
-        iifname "{PODS}*" {keyword(version)} daddr @nodes udp dport {VXLAN_PORT} drop
+        iifname "{POD_DEVICE_PREFIX}*" {family_keyword(version)} daddr @nodes udp dport {VXLAN_PORT} drop
     }}
     }}"""

@@ -10,11 +10,11 @@ from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra.linux.netlink import DUMP, NESTED, NETFILTER, Netlink, attribute, attributes
+from orchestra.linux.netlink import DUMP, NESTED, NETFILTER, Netlink, decode_attributes, encode_attribute
 from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import Frontend
+from orchestra_agent.network.services.frontends import NatFrontend
 from orchestra_agent.node.address import is_assigned
 
 _GET = 1 << 8 | 1
@@ -45,76 +45,78 @@ _ASKED: Final[dict[int, struct.Struct]] = {
 }
 _UDP: Final = bytes((socket.IPPROTO_UDP,))
 # This filter asks for UDP flows only. Kernels before 5.8 ignore it, and list all flows.
-_ONLY_UDP: Final = attribute(
-    _ORIGINAL | NESTED, attribute(_TUPLE_PROTO | NESTED, attribute(_PROTO_NUM, _UDP))
-) + attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
+_ONLY_UDP: Final = encode_attribute(
+    _ORIGINAL | NESTED, encode_attribute(_TUPLE_PROTO | NESTED, encode_attribute(_PROTO_NUM, _UDP))
+) + encode_attribute(_FILTER | NESTED, encode_attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
 
 
-class Flow(NamedTuple):
+class ConntrackEntry(NamedTuple):
     """One entry. The ports are 0 if the protocol has none."""
 
     protocol: int
     # The source and the destination of its first packet.
     client: Address
-    asked: Address
+    original_destination: Address
     # Those of the answers. They differ where an address is translated.
-    server: Address
-    answered: Address
+    reply_source: Address
+    reply_destination: Address
     # The body of a request about it.
     key: bytes
 
 
-def entries(kernel: Netlink, family: int, only: bytes = b"") -> Iterator[bytes]:
-    """Yields the entries of an address family, for `flow_of`. `only` is a filter."""
-    return kernel.answers(_GET, bytes((family, 0, 0, 0)) + only, DUMP)
+def dump_entries(kernel: Netlink, family: int, only: bytes = b"") -> Iterator[bytes]:
+    """Yields the entries of an address family, for `decode_entry`. `only` is a filter."""
+    return kernel.iter_replies(_GET, bytes((family, 0, 0, 0)) + only, DUMP)
 
 
-def translated_tcp(kernel: Netlink, family: int, ports: Collection[int]) -> Iterator[bytes]:
+def dump_dnat_tcp_entries(kernel: Netlink, family: int, ports: Collection[int]) -> Iterator[bytes]:
     """Yields the TCP connections to some ports whose destination is translated, among others.
 
     The kernel leaves out as many others as its filters can. Older kernels ignore them.
     """
-    protocol = attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,)))
+    protocol = encode_attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,)))
     flags = _BY_PROTO_NUM
     if len(ports) == 1:
-        protocol += attribute(_DESTINATION_PORT, struct.pack("!H", *ports))
+        protocol += encode_attribute(_DESTINATION_PORT, struct.pack("!H", *ports))
         flags |= _BY_DESTINATION_PORT
-    only = attribute(_ORIGINAL | NESTED, attribute(_TUPLE_PROTO | NESTED, protocol))
-    only += attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, flags))
-    return entries(
-        kernel, family, only + attribute(_STATUS, _TRANSLATED) + attribute(_STATUS_MASK, _TRANSLATED)
+    only = encode_attribute(_ORIGINAL | NESTED, encode_attribute(_TUPLE_PROTO | NESTED, protocol))
+    only += encode_attribute(_FILTER | NESTED, encode_attribute(_FILTER_ORIGINAL, flags))
+    return dump_entries(
+        kernel,
+        family,
+        only + encode_attribute(_STATUS, _TRANSLATED) + encode_attribute(_STATUS_MASK, _TRANSLATED),
     )
 
 
-def asked_of(entry: bytes) -> tuple[bytes, int]:
-    """Returns the packed address and the port that a client asked for, far quicker than `flow_of`."""
+def original_destination_of(entry: bytes) -> tuple[bytes, int]:
+    """Returns the packed address and the port that a client asked for, far quicker than `decode_entry`."""
     return _ASKED[entry[0]].unpack_from(entry)
 
 
 def is_open(entry: bytes) -> bool:
     """Returns whether an entry is that of a TCP connection which has been answered and has not ended."""
-    tcp = attributes(attributes(entry, 4).get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")
-    return int.from_bytes(attributes(tcp).get(_TCP_STATE, b""), "big") in _OPEN_STATES
+    tcp = decode_attributes(decode_attributes(entry, 4).get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")
+    return int.from_bytes(decode_attributes(tcp).get(_TCP_STATE, b""), "big") in _OPEN_STATES
 
 
-def flow_of(entry: bytes) -> Flow:
+def decode_entry(entry: bytes) -> ConntrackEntry:
     """Decodes an entry."""
-    parts = attributes(entry, 4)
+    parts = decode_attributes(entry, 4)
     family = entry[0]
     protocol, client, asked = _direction(family, parts[_ORIGINAL])
     _, server, answered = _direction(family, parts[_REPLY])
-    key = bytes((family, 0, 0, 0)) + attribute(_ORIGINAL | NESTED, parts[_ORIGINAL])
-    return Flow(protocol, client, asked, server, answered, key)
+    key = bytes((family, 0, 0, 0)) + encode_attribute(_ORIGINAL | NESTED, parts[_ORIGINAL])
+    return ConntrackEntry(protocol, client, asked, server, answered, key)
 
 
-def delete(kernel: Netlink, flow: Flow) -> None:
+def delete(kernel: Netlink, flow: ConntrackEntry) -> None:
     """Deletes an entry, unless it has expired since it was listed."""
     with contextlib.suppress(FileNotFoundError):
-        kernel.ask(_DELETE, flow.key)
+        kernel.request(_DELETE, flow.key)
 
 
-@netns.of_node
-def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> None:
+@netns.in_pod_network
+def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> None:
     """Deletes each UDP flow that goes to one of these frontends but to none of that frontend's endpoints.
 
     A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
@@ -122,26 +124,26 @@ def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> Non
     ports = {frontend.port for frontend in endpoints}
     with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
         for family in {family_of(frontend.ip) for frontend in endpoints}:
-            for flow in map(flow_of, entries(listing, family, _ONLY_UDP)):
-                is_asked = flow.protocol == socket.IPPROTO_UDP and flow.asked.port in ports
+            for flow in map(decode_entry, dump_entries(listing, family, _ONLY_UDP)):
+                is_asked = flow.protocol == socket.IPPROTO_UDP and flow.original_destination.port in ports
                 if is_asked and _is_stale(flow, endpoints):
                     delete(deleting, flow)
 
 
-def _is_stale(flow: Flow, endpoints: Mapping[Frontend, Collection[Address]]) -> bool:
-    ip = ip_address(flow.asked.host)
-    frontend = Frontend(ip, socket.IPPROTO_UDP, flow.asked.port)
+def _is_stale(flow: ConntrackEntry, endpoints: Mapping[NatFrontend, Collection[Address]]) -> bool:
+    ip = ip_address(flow.original_destination.host)
+    frontend = NatFrontend(ip, socket.IPPROTO_UDP, flow.original_destination.port)
     everywhere = frontend._replace(ip=type(ip)(0))
-    if frontend not in endpoints and everywhere in endpoints and is_assigned(flow.asked.host):
+    if frontend not in endpoints and everywhere in endpoints and is_assigned(flow.original_destination.host):
         frontend = everywhere
-    return frontend in endpoints and flow.server not in endpoints[frontend]
+    return frontend in endpoints and flow.reply_source not in endpoints[frontend]
 
 
 def _direction(family: int, encoded: bytes) -> tuple[int, Address, Address]:
     """Returns the protocol, the source and the destination of one direction of a flow."""
-    parts = attributes(encoded)
-    ips = sorted(attributes(parts[_TUPLE_IP]).items())
-    ports = attributes(parts[_TUPLE_PROTO])
+    parts = decode_attributes(encoded)
+    ips = sorted(decode_attributes(parts[_TUPLE_IP]).items())
+    ports = decode_attributes(parts[_TUPLE_PROTO])
     source, destination = (
         Address(socket.inet_ntop(family, ip), int.from_bytes(ports.get(port, b""), "big"))
         for (_, ip), port in zip(ips, (_SOURCE_PORT, _DESTINATION_PORT), strict=True)

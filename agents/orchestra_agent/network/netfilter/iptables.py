@@ -18,7 +18,12 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from orchestra_agent.network.addressing.layout import CHAINS, Family, Layout, Names
+from orchestra_agent.network.addressing.layout import (
+    IPTABLES_CHAIN_PREFIX,
+    FamilyRanges,
+    KernelNames,
+    NetworkLayout,
+)
 from orchestra_agent.network.netfilter import nftables
 
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
@@ -33,25 +38,25 @@ _ENTRIES: Final = struct.Struct("32sI0Q")
 _VERDICT_AT: Final = {4: 144, 6: 200}
 
 
-def open_for_pods(layout: Layout, ports: Collection[int] | None = None) -> list[str]:
+def accept_pod_traffic(layout: NetworkLayout, ports: Collection[int] | None = None) -> list[str]:
     """Adds the rules that are missing, and returns the programs whose rules it has changed."""
     return [
         program
         for family in layout.families
         for program in _programs(family.version)
-        if _change(program, partial(opening, layout.names, family, ports=ports))
+        if _change(program, partial(accept_commands, layout.names, family, ports=ports))
     ]
 
 
-def close(names: Names) -> None:
+def remove_rules(names: KernelNames) -> None:
     """Removes a node's rules."""
     for version in (4, 6):
         for program in _programs(version):
-            _change(program, partial(closing, names))
+            _change(program, partial(removal_commands, names))
 
 
-def opening(
-    names: Names, family: Family, listed: Sequence[str], ports: Collection[int] | None = None
+def accept_commands(
+    names: KernelNames, family: FamilyRanges, listed: Sequence[str], ports: Collection[int] | None = None
 ) -> list[str]:
     """Returns the commands that let pods through the table that `iptables -S` has listed. Pure.
 
@@ -59,12 +64,12 @@ def opening(
     """
     commands = []
     for hook in _HOOKS:
-        own = names.chain(hook)
+        own = names.iptables_chain(hook)
         rules = _rules_of(hook, listed)
         others = [rule for rule in rules if rule != f"-j {own}"]
         default = next((at for at, rule in enumerate(others) if _is_default(rule, listed)), len(others))
         if default == len(others) and f"-P {hook} DROP" not in listed:
-            commands += closing(names, listed, (hook,))
+            commands += removal_commands(names, listed, (hook,))
             continue
         wanted = _accepts(hook, family)
         found = _rules_of(own, listed)
@@ -72,28 +77,30 @@ def opening(
         to_open = is_open if ports is None or hook != "INPUT" else sorted(ports)
         wanted += [f"-p tcp -m tcp --dport {port}" for port in to_open]
         # The texts are not compared as a whole, because versions of iptables print them differently.
-        if len(found) != len(wanted) or str(family.pods) not in found[0] or is_open != to_open:
+        if len(found) != len(wanted) or str(family.cluster_cidr) not in found[0] or is_open != to_open:
             commands += [f":{own} - [0:0]", *(f"-A {own} {rule} -j ACCEPT" for rule in wanted)]
         # The nodes of one machine share the last place.
-        last = takewhile(lambda rule: rule.startswith(f"-j {CHAINS}"), reversed(rules[: default + 1]))
+        last = takewhile(
+            lambda rule: rule.startswith(f"-j {IPTABLES_CHAIN_PREFIX}"), reversed(rules[: default + 1])
+        )
         if f"-j {own}" not in last:
             commands += [f"-D {hook} -j {own}"] * (len(rules) - len(others))
             commands.append(f"-I {hook} {default + 1} -j {own}")
     return commands
 
 
-def closing(names: Names, listed: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:
-    """Returns the commands that undo `opening`. Pure."""
+def removal_commands(names: KernelNames, listed: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:
+    """Returns the commands that undo `accept_commands`. Pure."""
     commands = []
     for hook in hooks:
-        if f"-N {(own := names.chain(hook))}" in listed:
+        if f"-N {(own := names.iptables_chain(hook))}" in listed:
             commands += [f"-D {hook} -j {own}"] * listed.count(f"-A {hook} -j {own}")
             commands += [f"-F {own}", f"-X {own}"]
     return commands
 
 
-def _accepts(hook: str, family: Family) -> list[str]:
-    pods = family.pods
+def _accepts(hook: str, family: FamilyRanges) -> list[str]:
+    pods = family.cluster_cidr
     if hook == "FORWARD":
         # A Service may lead from outside to an endpoint that is no pod.
         return [f"-s {pods}", f"-d {pods}", "-m conntrack --ctstate DNAT"]
@@ -135,7 +142,9 @@ def _programs(version: int) -> list[str]:
     """Returns the variants of iptables that have a filter table in the kernel."""
     name = "iptables" if version == 4 else "ip6tables"
     used = (("nft", nftables.has_table(version, "filter")), ("legacy", has_legacy_table(version)))
-    found = (nftables.program(f"{name}-{kind}") or nftables.program(name) for kind, has in used if has)
+    found = (
+        nftables.find_program(f"{name}-{kind}") or nftables.find_program(name) for kind, has in used if has
+    )
     return list(dict.fromkeys(filter(None, found)))
 
 
@@ -170,7 +179,7 @@ def has_legacy_table(version: int) -> bool:
         return False
 
 
-def legacy_outline(version: int) -> bytes:
+def legacy_fingerprint(version: int) -> bytes:
     """Returns the sizes and policies of the chains of iptables-legacy, whose changes cause no notification.
 
     It takes microseconds, where running the program takes milliseconds. Source: linux/netfilter/x_tables.h.

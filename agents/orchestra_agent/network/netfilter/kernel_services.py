@@ -11,13 +11,13 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.ip import Ip
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack, nftables
-from orchestra_agent.network.netfilter.ruleset import Owner, Ruleset
+from orchestra_agent.network.netfilter.ruleset import FrontendOwner, Ruleset
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import Frontend, Target, frontends_of
+from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, frontends_of
 
 log = get_logger("agent.network")
 
@@ -26,13 +26,13 @@ _PER_TURN: Final = 100
 _RETRY_MS: Final = (200, 30_000)
 # Shorter than the second after which resolvers repeat a query at the earliest.
 _DNS_FLOWS_DELAY_SECONDS: Final = 0.5
-# The name under which `set_ports` gets the frontends of the node's DNS server.
+# The name under which `set_extra_frontends` gets the frontends of the node's DNS server.
 DNS_SERVER: Final = "dns"
 
-Ports = Callable[[Layout], Mapping[Frontend, Target]]
+FrontendProvider = Callable[[NetworkLayout], Mapping[NatFrontend, NatTarget]]
 
 
-class Holding(Protocol):
+class ScaleToZeroHooks(Protocol):
     """Holds the packets for sleeping Services. `scale_to_zero/packet_holder.py` implements it."""
 
     async def attach(self, rules: Ruleset) -> None:
@@ -61,18 +61,18 @@ class KernelServices:
         # Called when another program has changed its own rules.
         self.on_foreign_change: Callable[[], None] = lambda: None
         # Set with the first Service whose pods may sleep.
-        self.holder: Holding | None = None
-        self._layout: Layout | None = None
+        self.holder: ScaleToZeroHooks | None = None
+        self._layout: NetworkLayout | None = None
         # None while the tables are not known to be as wanted.
         self._rules: Ruleset | None = None
-        self._ports: dict[Owner, Ports] = {}
-        self._changed: set[Owner] = set()
+        self._ports: dict[FrontendOwner, FrontendProvider] = {}
+        self._changed: set[FrontendOwner] = set()
         # The current endpoints of each changed UDP frontend whose stale flows are not deleted yet.
-        self._changed_udp: dict[Frontend, set[Address]] = {}
+        self._changed_udp: dict[NatFrontend, set[Address]] = {}
         self._dns_changed = asyncio.Event()
         self._nodes: Collection[Ip] = ()
         # The nodes that are out of reach.
-        self.avoided: Collection[str] = frozenset()
+        self.unreachable_nodes: Collection[str] = frozenset()
         self._working = asyncio.Lock()
         self._is_committing = False
         # The netlink ports that have changed the node's tables during the current commit.
@@ -95,10 +95,10 @@ class KernelServices:
         """Whether the kernel serves this node's Services."""
         return self._layout is not None
 
-    def avoid(self, nodes: set[str]) -> None:
+    def set_unreachable_nodes(self, nodes: set[str]) -> None:
         """Sets the nodes that are out of reach, whose endpoints get no new connections if others can."""
-        if changed := nodes.symmetric_difference(self.avoided):
-            self.avoided = nodes
+        if changed := nodes.symmetric_difference(self.unreachable_nodes):
+            self.unreachable_nodes = nodes
             for key in self._catalog.service_keys():
                 if any(
                     each.nodeName in changed for part in self._catalog.slices(key) for each in part.endpoints
@@ -106,11 +106,11 @@ class KernelServices:
                     self._mark(key)
             self._wake.set()
 
-    def _mark(self, owner: Owner) -> None:
+    def _mark(self, owner: FrontendOwner) -> None:
         if self._rules is not None:
             self._changed.add(owner)
 
-    async def use(self, layout: Layout | None, nodes: Collection[Ip] = ()) -> None:
+    async def set_layout(self, layout: NetworkLayout | None, nodes: Collection[Ip] = ()) -> None:
         """Sets the node's layout and the addresses of all nodes, which take effect at the next `sync`.
 
         While the layout is None, this object leaves the kernel alone.
@@ -125,7 +125,7 @@ class KernelServices:
                 if self.holder is not None:
                     self.holder.detach()
 
-    def set_ports(self, name: str, ports: Ports | None) -> None:
+    def set_extra_frontends(self, name: str, ports: FrontendProvider | None) -> None:
         """Sets frontends that belong to no Service, such as a pod's hostPorts.
 
         They take effect at the next `sync`. None removes the frontends of that name, and `run` soon syncs
@@ -149,12 +149,12 @@ class KernelServices:
         if self.error != before:
             self.on_error()
 
-    async def settled(self) -> None:
+    async def wait_for_syncs(self) -> None:
         """Returns when the syncs that have begun are over."""
         async with self._working:
             pass
 
-    async def _try(self, layout: Layout) -> str:
+    async def _try(self, layout: NetworkLayout) -> str:
         if self._rules is not None:
             if not (why := await self._commit(self._rules)):
                 return ""
@@ -173,19 +173,19 @@ class KernelServices:
         """Commits the pending changes. Returns why that failed, or "" if it succeeded."""
         changed, self._changed = list(self._changed), set()
         # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
-        step = _PER_TURN if netns.node.is_apart else len(changed) + 1
+        step = _PER_TURN if netns.pod_network.is_rootless else len(changed) + 1
         for first in range(0, len(changed) or 1, step):
             if why := await self._commit_part(rules, changed[first : first + step]):
                 return why
         return ""
 
-    async def _commit_part(self, rules: Ruleset, changed: list[Owner]) -> str:
+    async def _commit_part(self, rules: Ruleset, changed: list[FrontendOwner]) -> str:
         for count, owner in enumerate(changed, 1):
-            rules.claim(owner, self._frontends(owner, rules.layout))
+            rules.set_frontends(owner, self._frontends(owner, rules.layout))
             if count % _PER_TURN == 0:
                 await asyncio.sleep(0)
         rules.set_nodes(self._nodes)
-        transaction = rules.take()
+        transaction = rules.take_transaction()
         try:
             if transaction.commands:
                 with self._committing():
@@ -247,7 +247,7 @@ class KernelServices:
     def _notified(self, notification: bytes) -> None:
         is_ours = self._layout is not None and self._layout.names.table.encode() in notification
         if is_ours and self._is_committing:
-            self._senders.add(netlink.sender_of(notification))
+            self._senders.add(netlink.sender_port_id(notification))
         is_touch = is_ours and (not self._is_committing or len(self._senders) > 1)
         self._is_touched |= is_touch
         # The transaction is in force some milliseconds before nft ends.
@@ -262,7 +262,7 @@ class KernelServices:
         if is_ours or not notification:
             self._wake.set()
 
-    def _frontends(self, owner: Owner, layout: Layout) -> Mapping[Frontend, Target]:
+    def _frontends(self, owner: FrontendOwner, layout: NetworkLayout) -> Mapping[NatFrontend, NatTarget]:
         if owner in self._ports:
             return self._ports[owner](layout)
         service = self._catalog.service(owner)
@@ -270,7 +270,7 @@ class KernelServices:
             return {}
         slices = self._catalog.slices(owner)
         offline = self._catalog.offline
-        return frontends_of(service, slices, layout, offline=offline, avoided=self.avoided)
+        return frontends_of(service, slices, layout, offline=offline, avoided=self.unreachable_nodes)
 
     async def run(self) -> None:
         """Writes the tables again after a failure, and when another program has flushed or changed them.
@@ -279,7 +279,10 @@ class KernelServices:
         """
         backoff = Backoff(*_RETRY_MS)
         with netlink.notifications(
-            netlink.NETFILTER, nftables.CHANGES, self._notified, make_socket=netns.node_socket
+            netlink.NETFILTER,
+            nftables.NOTIFICATION_GROUP,
+            self._notified,
+            make_socket=netns.pod_network_socket,
         ) as self._read_notifications:
             while True:
                 await self._wake.wait()
@@ -310,7 +313,7 @@ class KernelServices:
         )
 
 
-def has_tables(layout: Layout) -> bool:
+def has_tables(layout: NetworkLayout) -> bool:
     """Returns whether the kernel has the node's tables, written by this agent or an earlier one.
 
     Raises: OSError.

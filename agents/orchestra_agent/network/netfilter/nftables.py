@@ -14,17 +14,17 @@ from orchestra.linux.netlink import (
     NETFILTER,
     Netlink,
     Request,
-    attribute,
-    attributes,
-    kind_of,
-    listed,
+    decode_attributes,
+    encode_attribute,
+    iter_attributes,
+    message_type,
 )
-from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.
-CHANGES: Final = 1 << 6
+NOTIFICATION_GROUP: Final = 1 << 6
 # The family of a table that serves both IP versions.
 INET: Final = 1
 _GETTABLE = 10 << 8 | 1
@@ -44,12 +44,12 @@ _TRANSACTION_S: Final = 120.0
 _ERROR_CHARS: Final = 300
 
 
-def program(name: str = "nft") -> str:
+def find_program(name: str = "nft") -> str:
     """Returns the path of nft or of another such tool, or "" if it is not installed."""
     return rootless.program(name)
 
 
-@netns.of_node
+@netns.in_pod_network
 def commit(commands: Iterable[str]) -> None:
     """Runs the commands as one transaction, so that all of them take effect or none. Raises: OSError."""
     # nft reads from a file, not a pipe: if the agent died while it wrote to a pipe, nft would commit the
@@ -59,7 +59,7 @@ def commit(commands: Iterable[str]) -> None:
         file.seek(0)
         try:
             done = subprocess.run(
-                [program() or "nft", "-f", "/proc/self/fd/0"],
+                [find_program() or "nft", "-f", "/proc/self/fd/0"],
                 stdin=file, capture_output=True, timeout=_TRANSACTION_S, check=False,
                 # A Ctrl-C in the agent's terminal is meant for the agent, and must not reach nft.
                 start_new_session=True,
@@ -72,27 +72,27 @@ def commit(commands: Iterable[str]) -> None:
         raise OSError(f"nft: {why[:_ERROR_CHARS]}")
 
 
-def transact(kernel: Netlink, requests: Sequence[Request]) -> None:
+def commit_requests(kernel: Netlink, requests: Sequence[Request]) -> None:
     """Sends requests over netlink as one transaction. Raises: OSError."""
-    kernel.ask_at_once((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
+    kernel.request_batch((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
 
 
-def elements(kernel: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
+def dump_set_elements(kernel: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
     """Yields the attributes of each element of a set. Raises: OSError."""
-    which = bytes((family, 0, 0, 0)) + attribute(_TABLE, table) + attribute(_SET, name)
-    for body in kernel.answers(_GETSETELEM, which, DUMP):
-        for _, encoded in listed(attributes(body, 4)[_ELEMENTS]):
-            yield attributes(encoded)
+    which = bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
+    for body in kernel.iter_replies(_GETSETELEM, which, DUMP):
+        for _, encoded in iter_attributes(decode_attributes(body, 4)[_ELEMENTS]):
+            yield decode_attributes(encoded)
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:
     """Whether a chain exists and is not empty. The version 0 stands for the family inet. Raises: OSError."""
-    return _exists(_GETRULE, version, attribute(_TABLE, table) + attribute(_CHAIN, chain), DUMP)
+    return _exists(_GETRULE, version, encode_attribute(_TABLE, table) + encode_attribute(_CHAIN, chain), DUMP)
 
 
 def has_table(version: int, table: str) -> bool:
     """Whether a table exists. Raises: OSError."""
-    return _exists(_GETTABLE, version, attribute(_TABLE, table), 0)
+    return _exists(_GETTABLE, version, encode_attribute(_TABLE, table), 0)
 
 
 def has_foreign_tables() -> bool:
@@ -100,20 +100,20 @@ def has_foreign_tables() -> bool:
     return any(not name.startswith(_OURS) for name in _table_names(_ask(_GETTABLE, 0, b"", DUMP)))
 
 
-def policy_tables(names: Names) -> list[str]:
+def policy_tables(names: KernelNames) -> list[str]:
     """Returns the names of a node's tables for network policies. Raises: OSError."""
     found = map(os.fsdecode, _table_names(_ask(_GETTABLE, INET, b"", DUMP)))
-    return [name for name in found if name.startswith(names.policy_tables)]
+    return [name for name in found if name.startswith(names.policy_table_prefix)]
 
 
-def delete_policy_tables(names: Names) -> None:
+def delete_policy_tables(names: KernelNames) -> None:
     """Deletes a node's tables for network policies. Raises: OSError."""
     if found := policy_tables(names):
         commit(f"delete table inet {name}" for name in found)
 
 
 def _table_names(tables: Iterable[bytes]) -> list[bytes]:
-    return [attributes(each, 4)[_TABLE].rstrip(b"\0") for each in tables]
+    return [decode_attributes(each, 4)[_TABLE].rstrip(b"\0") for each in tables]
 
 
 def is_foreign_change(notification: bytes) -> bool:
@@ -122,18 +122,18 @@ def is_foreign_change(notification: bytes) -> bool:
     Elements do not count, because programs such as fail2ban change theirs all the time.
     """
     # The table's name is the first attribute.
-    return kind_of(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
+    return message_type(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
 
 
 def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:
     return bool(_ask(kind, {4: socket.AF_INET, 6: socket.AF_INET6}.get(version, INET), which, flags))
 
 
-@netns.of_node
+@netns.in_pod_network
 def _ask(kind: int, family: int, which: bytes, flags: int) -> list[bytes]:
     try:
         with Netlink(NETFILTER) as kernel:
-            return kernel.ask(kind, bytes((family, 0, 0, 0)) + which, flags)
+            return kernel.request(kind, bytes((family, 0, 0, 0)) + which, flags)
     except OSError as error:
         # ENOENT means that it does not exist. The other errors come from a kernel without nftables.
         if error.errno in (errno.ENOENT, errno.EINVAL, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP):

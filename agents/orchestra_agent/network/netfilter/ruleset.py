@@ -12,21 +12,21 @@ from dataclasses import field
 from orchestra.base.addresses import host_port
 from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip
-from orchestra_agent.network.addressing.layout import Layout, Names
+from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.netfilter.base_rules import (
     PROTOCOL_NAMES,
     base_table,
-    drawing_rules,
-    drawn,
-    keyword,
+    endpoint_key,
+    family_keyword,
+    load_balancing_rules,
     tunnel_guard,
 )
 from orchestra_agent.network.netfilter.sleep_rules import HOLDING_CHAIN, USED_SET, sleep_table
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import PROTOCOLS, Frontend, Rank, Target
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend, NatTarget, Rank
 
 # Identifies what claims frontends: a Service by its namespace and name, or a pod by "" and its uid.
-Owner = tuple[str, str]
+FrontendOwner = tuple[str, str]
 
 
 @dataclass(slots=True)
@@ -35,17 +35,21 @@ class Transaction:
 
     commands: list[str] = field(default_factory=list)
     # The current endpoints of each UDP frontend that has changed. Flows to other endpoints are stale.
-    udp: dict[Frontend, set[Address]] = field(default_factory=dict)
+    udp: dict[NatFrontend, set[Address]] = field(default_factory=dict)
     # Whether it adds the chains for Services whose pods may sleep, which need a queue.
     adds_holding: bool = False
 
 
-def removal(names: Names, versions: Iterable[int]) -> list[str]:
+def table_removal_commands(names: KernelNames, versions: Iterable[int]) -> list[str]:
     """Returns the commands that delete a node's tables, and that also succeed if the tables do not exist."""
-    return [f"{verb} table {keyword(each)} {names.table}" for each in versions for verb in ("add", "delete")]
+    return [
+        f"{verb} table {family_keyword(each)} {names.table}"
+        for each in versions
+        for verb in ("add", "delete")
+    ]
 
 
-def in_places(before: Sequence[Address], wanted: Sequence[Address]) -> tuple[Address, ...]:
+def keep_positions(before: Sequence[Address], wanted: Sequence[Address]) -> tuple[Address, ...]:
     """Orders endpoints so that as many as possible keep their numbers."""
     staying = set(before[: len(wanted)]).intersection(wanted)
     others = (each for each in wanted if each not in staying)
@@ -60,25 +64,25 @@ class Ruleset:
     that chain, and so fails if the tables were replaced or flushed.
     """
 
-    def __init__(self, layout: Layout, epoch: str, *, with_timeouts: bool = True) -> None:
+    def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
         self.layout = layout
         self.epoch = epoch
         self.versions = sorted({layout.address.version, *(family.version for family in layout.families)})
-        self._owned: dict[Owner, tuple[Frontend, ...]] = {}
-        self._claims: dict[Frontend, dict[Owner, Target]] = {}
-        self._installed: dict[Frontend, Target] = {}
+        self._owned: dict[FrontendOwner, tuple[NatFrontend, ...]] = {}
+        self._claims: dict[NatFrontend, dict[FrontendOwner, NatTarget]] = {}
+        self._installed: dict[NatFrontend, NatTarget] = {}
         self._draws: set[tuple[int, str]] = set()
         self._load_balancers: Counter[Ip] = Counter()
         self._nodes: set[Ip] = set()
         self._can_hold = False
-        self._next = Transaction([*removal(layout.names, self.versions), tunnel_guard(layout)])
+        self._next = Transaction([*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)])
         self._next.commands += [
             base_table(layout, each, with_timeouts=with_timeouts) for each in layout.families
         ]
         for version in self.versions:
             self._do("add chain", version, epoch)
 
-    def take(self) -> Transaction:
+    def take_transaction(self) -> Transaction:
         """Returns the transaction for all changes since the last call."""
         for version in self.versions if self._next.commands else ():
             self._do("add rule", version, f"{self.epoch} return")
@@ -93,7 +97,7 @@ class Ruleset:
             self._do("add element" if ip in wanted else "delete element", version, f"nodes {{ {ip} }}")
         self._nodes = wanted
 
-    def claim(self, owner: Owner, targets: Mapping[Frontend, Target]) -> None:
+    def set_frontends(self, owner: FrontendOwner, targets: Mapping[NatFrontend, NatTarget]) -> None:
         """Replaces all claims of one owner with these frontends and their targets."""
         before = self._owned.pop(owner, ())
         for frontend in before:
@@ -108,39 +112,39 @@ class Ruleset:
             if not frontend.from_outside:
                 self._settle(frontend)
 
-    def owner(self, frontend: Frontend) -> Owner | None:
+    def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
         """Returns the owner of the lowest rank among those that claim a frontend."""
         claims = self._claims.get(frontend, {})
         return min(claims, key=lambda owner: (claims[owner].rank, owner), default=None)
 
-    def frontends(self, owner: Owner) -> list[Frontend]:
+    def frontends(self, owner: FrontendOwner) -> list[NatFrontend]:
         """Returns the frontends that an owner has got, for clients inside the cluster."""
         return [
             each for each in self._owned.get(owner, ()) if not each.from_outside and self.owner(each) == owner
         ]
 
-    def target(self, frontend: Frontend) -> Target | None:
+    def target(self, frontend: NatFrontend) -> NatTarget | None:
         """Returns where a frontend leads."""
         return self._installed.get(frontend)
 
-    def holds(self, frontend: Frontend) -> bool:
+    def holds_connections(self, frontend: NatFrontend) -> bool:
         """Returns whether connections to a frontend are held, because its Service sleeps."""
-        return frontend in self._installed and self._installed[frontend].holds
+        return frontend in self._installed and self._installed[frontend].holds_connections
 
-    def _settle(self, frontend: Frontend) -> None:
+    def _settle(self, frontend: NatFrontend) -> None:
         """Gives a frontend to the owner of the lowest rank, for clients inside and outside the cluster."""
         winner = self.owner(frontend) or ("", "")
         views = (frontend, frontend._replace(from_outside=True))
         targets = [self._claims.get(view, {}).get(winner) for view in views]
         changed = [self._install(view, target) for view, target in zip(views, targets, strict=True)]
-        if any(changed) and frontend.protocol == PROTOCOLS["UDP"]:
+        if any(changed) and frontend.protocol == PROTOCOL_NUMBERS["UDP"]:
             self._next.udp[frontend] = {each for target in targets if target for each in target.endpoints}
 
-    def _install(self, frontend: Frontend, new: Target | None) -> bool:
+    def _install(self, frontend: NatFrontend, new: NatTarget | None) -> bool:
         old = self._installed.pop(frontend, None)
         if new is not None:
             if old is not None:
-                new = new._replace(endpoints=in_places(old.endpoints, new.endpoints))
+                new = new._replace(endpoints=keep_positions(old.endpoints, new.endpoints))
             self._installed[frontend] = new
         if old == new:
             return False
@@ -169,7 +173,7 @@ class Ruleset:
             self._count_load_balancer(frontend.ip, 1 if is_ else -1)
         return True
 
-    def _elements(self, frontend: Frontend, target: Target | None) -> dict[tuple[str, str], str]:
+    def _elements(self, frontend: NatFrontend, target: NatTarget | None) -> dict[tuple[str, str], str]:
         """Returns the elements that a frontend needs in the table's sets and maps.
 
         The result maps (name of the set or map, key) to the text that follows the key in an nft command.
@@ -184,24 +188,24 @@ class Ruleset:
         view = _view(frontend)
         if target.rank is Rank.MASTER:
             return {("services", key): " : accept", ("masters", key): ""}
-        if target.rank is Rank.SPARED:
+        if target.rank is Rank.EXEMPT:
             return {("services", key): " : accept"}
         endpoints = f"{_kind(frontend)}_endpoints"
         to = f"{frontend.ip} . {frontend.port}"
-        found = {(endpoints, f"{to} . {drawn(number)}"): value for number, value in enumerate(values)}
+        found = {(endpoints, f"{to} . {endpoint_key(number)}"): value for number, value in enumerate(values)}
         chain = _name("service", frontend) if _has_chain(target) else _draw(frontend, target)
         found[f"{view}services", key] = f" : goto {chain}"
-        ranges = (each for family in self.layout.families for each in family.services)
+        ranges = (each for family in self.layout.families for each in family.service_cidrs)
         if not frontend.from_outside and not any(frontend.ip in each for each in ranges):
             found["exposed", key] = ""
-        if target.wakes and not frontend.from_outside:
+        if target.scales_to_zero and not frontend.from_outside:
             found[USED_SET, key] = ""
         return found
 
-    def _add_chains(self, frontend: Frontend, target: Target, sets: Mapping[str, Address]) -> None:
+    def _add_chains(self, frontend: NatFrontend, target: NatTarget, sets: Mapping[str, Address]) -> None:
         version = frontend.ip.version
         draw = _draw(frontend, target)
-        if target.wakes and not self._can_hold:
+        if target.scales_to_zero and not self._can_hold:
             self._can_hold = self._next.adds_holding = True
             for family in self.layout.families:
                 self._add(sleep_table(self.layout.names, family.version))
@@ -209,7 +213,7 @@ class Ruleset:
             self._draws.add((version, draw))
             count = len(target.endpoints)
             endpoints = f"{_kind(frontend)}_endpoints"
-            self._set_chain(version, draw, drawing_rules(version, frontend.protocol, count, endpoints))
+            self._set_chain(version, draw, load_balancing_rules(version, frontend.protocol, count, endpoints))
         kind = f"{{ type ipv{version}_addr; flags dynamic, timeout; timeout {target.affinity_seconds}s; }}"
         for name in sets:
             self._do("add set", version, f"{name} {kind}")
@@ -231,27 +235,27 @@ class Ruleset:
             self._do("delete element", ip.version, f"load_balancers {{ {ip} }}")
 
     def _do(self, verb: str, version: int, rest: str) -> None:
-        self._add(f"{verb} {keyword(version)} {self.layout.names.table} {rest}")
+        self._add(f"{verb} {family_keyword(version)} {self.layout.names.table} {rest}")
 
     def _add(self, command: str) -> None:
         commands = self._next.commands
         table = self.layout.names.table
         if not commands:
-            commands += [f"flush chain {keyword(each)} {table} {self.epoch}" for each in self.versions]
+            commands += [f"flush chain {family_keyword(each)} {table} {self.epoch}" for each in self.versions]
         commands.append(command)
 
 
-def _view(frontend: Frontend) -> str:
+def _view(frontend: NatFrontend) -> str:
     return "outside_" if frontend.from_outside else ""
 
 
-def _kind(frontend: Frontend) -> str:
+def _kind(frontend: NatFrontend) -> str:
     return _view(frontend) + PROTOCOL_NAMES[frontend.protocol]
 
 
-def _draw(frontend: Frontend, target: Target) -> str:
+def _draw(frontend: NatFrontend, target: NatTarget) -> str:
     """Returns the name of the chain that picks one of the endpoints at random."""
-    if target.holds:
+    if target.holds_connections:
         return HOLDING_CHAIN
     return f"{_kind(frontend)}_one_of_{len(target.endpoints)}" if target.endpoints else "no_endpoints"
 
@@ -260,11 +264,11 @@ def _name(prefix: str, *parts: object) -> str:
     return f"{prefix}_{hashlib.blake2s(repr(parts).encode(), digest_size=10).hexdigest()}"
 
 
-def _has_chain(target: Target | None) -> bool:
-    return target is not None and (target.affinity_seconds > 0 or target.sources is not None)
+def _has_chain(target: NatTarget | None) -> bool:
+    return target is not None and (target.affinity_seconds > 0 or target.allowed_sources is not None)
 
 
-def _client_sets(frontend: Frontend, target: Target | None) -> dict[str, Address]:
+def _client_sets(frontend: NatFrontend, target: NatTarget | None) -> dict[str, Address]:
     """Returns the names of the sets for session affinity, each with its endpoint.
 
     Each endpoint has a set of its clients, which is deleted when the endpoint leaves.
@@ -274,10 +278,14 @@ def _client_sets(frontend: Frontend, target: Target | None) -> dict[str, Address
     return {_name("clients", frontend, each, target.affinity_seconds): each for each in target.endpoints}
 
 
-def _own_rules(frontend: Frontend, target: Target, sets: Mapping[str, Address]) -> Iterator[str]:
-    client = f"{keyword(frontend.ip.version)} saddr"
-    if target.sources is not None:
-        yield f"{client} != {{ {', '.join(map(str, target.sources))} }} drop" if target.sources else "drop"
+def _own_rules(frontend: NatFrontend, target: NatTarget, sets: Mapping[str, Address]) -> Iterator[str]:
+    client = f"{family_keyword(frontend.ip.version)} saddr"
+    if target.allowed_sources is not None:
+        yield (
+            f"{client} != {{ {', '.join(map(str, target.allowed_sources))} }} drop"
+            if target.allowed_sources
+            else "drop"
+        )
     yield "jump impatient"
     sends = {
         name: f"update @{name} {{ {client} }} meta l4proto {frontend.protocol} "

@@ -10,8 +10,8 @@ and all packets of other protocols, renew the time-out of an element, so that th
 from typing import Final
 
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
-from orchestra_agent.network.addressing.layout import Names
-from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, keyword
+from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 HOLDING_CHAIN: Final = "asleep"
 # The chain is empty until the agent has a queue.
@@ -20,9 +20,9 @@ USED_SET: Final = "used"
 USED_SECONDS: Final = 400 * 86_400
 
 
-def sleep_table(names: Names, version: int) -> str:
+def sleep_table(names: KernelNames, version: int) -> str:
     """Returns the nft text that adds the chains and sets to the table of one IP family."""
-    ip = keyword(version)
+    ip = family_keyword(version)
     frontend = f"ipv{version}_addr . inet_proto . inet_service"
     arriving = f"{ip} daddr . meta l4proto . th dport"
     asked = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"

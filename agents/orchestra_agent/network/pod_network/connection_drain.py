@@ -10,7 +10,7 @@ import struct
 from collections.abc import Collection
 from typing import Final
 
-from orchestra.linux.netlink import DUMP, Netlink, attributes
+from orchestra.linux.netlink import DUMP, Netlink, decode_attributes
 
 _BY_FAMILY: Final = 20
 _ESTABLISHED = 1
@@ -27,7 +27,7 @@ _DATA_SEGMENTS_SENT: Final = slice(156, 160)
 _PAUSES_S: Final = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
 
 
-async def wait_for_answers(diagnostics: Netlink, ports: Collection[int] | None) -> None:
+async def wait_for_responses(diagnostics: Netlink, ports: Collection[int] | None) -> None:
     """Waits, for about a second at most, until the pod has sent data on each connection that it has now.
 
     `diagnostics` is a sock_diag socket in the pod's network namespace. Only connections to `ports` count, or
@@ -46,12 +46,12 @@ def _unanswered(diagnostics: Netlink, ports: Collection[int] | None) -> set[byte
     silent = []
     for family in (socket.AF_INET, socket.AF_INET6):
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 1 << _INFO - 1, _STATES)
-        for body in diagnostics.answers(_BY_FAMILY, request, DUMP):
+        for body in diagnostics.iter_replies(_BY_FAMILY, request, DUMP):
             port = int.from_bytes(body[_OWN_PORT], "big")
             if ports is not None and port not in ports:
                 continue
             if body[1] == _LISTEN:
                 listening.add(port)
-            elif not any(attributes(body, _MESSAGE_BYTES).get(_INFO, b"")[_DATA_SEGMENTS_SENT]):
+            elif not any(decode_attributes(body, _MESSAGE_BYTES).get(_INFO, b"")[_DATA_SEGMENTS_SENT]):
                 silent.append((port, body[_ENDS]))
     return {ends for port, ends in silent if port in listening}

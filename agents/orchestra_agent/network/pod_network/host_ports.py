@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.network.kernel.sockets import bind_error, hold_name
+from orchestra_agent.network.kernel.sockets import bind_error, try_lock_name
 from orchestra_agent.settings import PORT_RANGE_DEFAULT
 
 
@@ -32,21 +32,21 @@ def ephemeral_range() -> tuple[int, int]:
         return 32_768, 60_999
 
 
-class PortTaken(OrchestraError):
+class HostPortTaken(OrchestraError):
     """Another pod of this node has the hostPort."""
 
 
-class PortEnding(PortTaken):
+class HostPortTerminating(HostPortTaken):
     """The pod that has the hostPort is ending: see PortReservations.wait_for_unclaim()."""
 
 
 # A hostPort of a manifest: (protocol, address, port).
-Claim: TypeAlias = tuple[str, str, int]
+HostPortKey: TypeAlias = tuple[str, str, int]
 ANY_ADDRESS = "0.0.0.0"
 _ANY = frozenset((ANY_ADDRESS, "::"))
 
 
-def conflict(left: Claim, right: Claim) -> bool:
+def conflict(left: HostPortKey, right: HostPortKey) -> bool:
     """Whether two claims exclude each other. A port of all addresses conflicts with that of each address."""
     return (left[0], left[2]) == (right[0], right[2]) and (
         left[1] == right[1] or not _ANY.isdisjoint((left[1], right[1]))
@@ -65,13 +65,13 @@ class PortReservations:
         self._low, self._high = port_range
         self._rng = rng or random.Random()
         self._held: dict[int, socket.socket] = {}
-        self._claimed: set[Claim] = set()
-        self._ending: set[Claim] = set()
+        self._claimed: set[HostPortKey] = set()
+        self._ending: set[HostPortKey] = set()
         self._change: asyncio.Future[None] | None = None
         # It is called with the claims whenever they have changed.
-        self.on_claims: Callable[[Iterable[Claim]], None] = lambda claims: None
+        self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda claims: None
 
-    def claim(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
+    def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
         """Claims a hostPort. The address "" stands for all addresses.
 
         With `running` the claim cannot fail, because the pod runs already and so has the port. Raises:
@@ -81,27 +81,27 @@ class PortReservations:
         taken = {claim for claim in self._claimed if conflict(wanted, claim)}
         if not running and (port in self._held or taken):
             is_ending = port not in self._held and taken <= self._ending
-            raise (PortEnding if is_ending else PortTaken)(
+            raise (HostPortTerminating if is_ending else HostPortTaken)(
                 "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
             )
         self._claimed.add(wanted)
-        self.on_claims(self._claimed)
+        self.on_host_ports_changed(self._claimed)
 
-    def mark_claim_ending(self, address: str, port: int, protocol: str) -> None:
+    def mark_host_port_terminating(self, address: str, port: int, protocol: str) -> None:
         """The pod is ending: until unclaim(), another claim for its port raises PortEnding, not PortTaken."""
         self._ending.add((protocol, address or ANY_ADDRESS, port))
 
-    def unclaim(self, address: str, port: int, protocol: str) -> None:
+    def remove_host_port(self, address: str, port: int, protocol: str) -> None:
         """Gives a hostPort back."""
         claim = (protocol, address or ANY_ADDRESS, port)
         self._claimed.discard(claim)
         self._ending.discard(claim)
-        self.on_claims(self._claimed)
+        self.on_host_ports_changed(self._claimed)
         if self._change is not None:
             self._change.set_result(None)
             self._change = None
 
-    async def wait_for_unclaim(self) -> None:
+    async def wait_for_host_port_removal(self) -> None:
         """Waits until some hostPort is given back."""
         if self._change is None:
             self._change = asyncio.get_running_loop().create_future()
@@ -111,15 +111,15 @@ class PortReservations:
         """A free port that no other agent here has reserved: `wanted` if possible. Raises: NoFreePort."""
         claimed = {port for _, _, port in self._claimed}
         for port in itertools.chain([wanted] if wanted else [], self._candidates()):
-            if port not in claimed and self.hold(port):
+            if port not in claimed and self.try_reserve(port):
                 if _is_free(address, port, protocol):
                     return port
                 self.release(port)
         raise NoFreePort(f"no port between {self._low} and {self._high} is free: widen --port-range")
 
-    def hold(self, port: int) -> bool:
+    def try_reserve(self, port: int) -> bool:
         """Reserves a port. False if it is reserved already."""
-        if port in self._held or (lock := hold_name(f"orchestra-port-{port}")) is None:
+        if port in self._held or (lock := try_lock_name(f"orchestra-port-{port}")) is None:
             return False
         self._held[port] = lock
         return True

@@ -11,7 +11,7 @@ from orchestra.objects.traffic.peers import PortName, named_ports
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire
-from orchestra_agent.network.services.frontends import PROTOCOLS
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS
 
 INGRESS = "ingress"
 EGRESS = "egress"
@@ -195,7 +195,7 @@ def _policy(sent: wire.Policy, piece: bytes) -> Policy:
 
 def _rule(sent: wire.Rule) -> Rule:
     ranges = ",".join(f"{each.first}-{each.last}" for each in sent.ranges)
-    ports = frozenset((PROTOCOLS[each.protocol], each.first, each.last) for each in sent.ports)
+    ports = frozenset((PROTOCOL_NUMBERS[each.protocol], each.first, each.last) for each in sent.ports)
     return Rule(
         (ANY_PEER,) if sent.any_peer else (*sent.groups, *[ranges] * bool(ranges)),
         EVERYTHING if sent.any_port else ports,

@@ -14,7 +14,7 @@ from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.traffic.drops import DROPPED, drop_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
@@ -64,7 +64,7 @@ class Enforcer:
         self.roster = Roster(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
-        self._layout: Layout | None = None
+        self._layout: NetworkLayout | None = None
         self._sets: Sets | None = None
         # None while no table is known to be as its model says.
         self._installer: Installer | None = None
@@ -118,7 +118,7 @@ class Enforcer:
         self._may_narrow |= may_narrow
         self._wake.set()
 
-    async def use(self, layout: Layout | None) -> None:
+    async def use(self, layout: NetworkLayout | None) -> None:
         """Sets the node's layout. While it is None, this object leaves the kernel alone."""
         async with self._working:
             if layout is None or self._layout is None or layout.families != self._layout.families:
@@ -156,7 +156,7 @@ class Enforcer:
         if self.error != before:
             self._changed()
 
-    async def _try(self, layout: Layout) -> str:
+    async def _try(self, layout: NetworkLayout) -> str:
         self._read_notifications()
         if self._installer is not None and self._has_changes and not self._is_touched:
             try:
@@ -189,7 +189,7 @@ class Enforcer:
         if current.model.isolates:
             self._isolates.set()
 
-    async def _rebuild(self, layout: Layout, sets: Sets) -> None:
+    async def _rebuild(self, layout: NetworkLayout, sets: Sets) -> None:
         self._installer = None
         self._has_old_tables = True
         if not self._is_needed():
@@ -244,7 +244,10 @@ class Enforcer:
                 if self._layout is not None and not is_listening:
                     self._read_notifications = stack.enter_context(
                         netlink.notifications(
-                            netlink.NETFILTER, nftables.CHANGES, self._notified, make_socket=netns.node_socket
+                            netlink.NETFILTER,
+                            nftables.NOTIFICATION_GROUP,
+                            self._notified,
+                            make_socket=netns.pod_network_socket,
                         )
                     )
                     stack.callback(setattr, self, "_read_notifications", lambda: None)
@@ -279,7 +282,7 @@ class Enforcer:
     def _notified(self, notification: bytes) -> None:
         if not notification:
             self._is_doubted = True
-        elif self._sets is not None and netlink.sender_of(notification) == self._sets.port:
+        elif self._sets is not None and netlink.sender_port_id(notification) == self._sets.port_id:
             return
         elif any(name.encode() in notification for name in self._watched()):
             self._is_touched = True
@@ -332,7 +335,11 @@ class Enforcer:
                     continue
             pods = {entry.pod.metadata.uid: (entry, subject) for entry, subject in self.roster.subjects()}
             names = current.layout.names
-            uids = {names.pod(entry.number or 0): uid for uid, (entry, _) in pods.items()} if found else {}
+            uids = (
+                {names.pod_device(entry.number or 0): uid for uid, (entry, _) in pods.items()}
+                if found
+                else {}
+            )
             for device, drop, packets in found:
                 if device in uids:
                     tally.add(uids[device], drop, packets)

@@ -14,10 +14,10 @@ from typing import Final
 
 from orchestra.linux.netlink import NESTED, NETFILTER, Netlink
 from orchestra.linux.rtnetlink import family_of
-from orchestra_agent.network.addressing.layout import DNS_PORT, Layout
+from orchestra_agent.network.addressing.layout import DNS_PORT, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack
-from orchestra_agent.network.netfilter.conntrack import Flow
+from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies.catalog import EGRESS, INGRESS
 from orchestra_agent.network.policies.model import Model
 from orchestra_agent.network.policies.sets import Sets
@@ -31,20 +31,22 @@ _TIME_WAIT: Final = struct.pack("=HHHB", NESTED | 1, 5, 1, 7)
 class Judge:
     """Gives the verdict that the table's rules would give on the first packet of a flow."""
 
-    def __init__(self, layout: Layout, model: Model) -> None:
+    def __init__(self, layout: NetworkLayout, model: Model) -> None:
         self._layout = layout
         self._model = model
         self._pods = {
-            str(family.own[number]): number for family in layout.families for number in layout.pod_numbers
+            str(family.node_cidr[number]): number
+            for family in layout.families
+            for number in layout.pod_numbers
         }
         self._dns = str(layout.families[0].gateway)
         self._allows = lru_cache(4096)(self._decide)
 
-    def forbids(self, flow: Flow) -> bool:
+    def forbids(self, flow: ConntrackEntry) -> bool:
         """Whether a policy forbids a flow."""
-        is_dns = flow.server.host == self._dns and flow.asked.port == DNS_PORT
-        port = DNS_PORT if is_dns else flow.server.port
-        return not self._allows(flow.client.host, flow.server.host, flow.protocol, port)
+        is_dns = flow.reply_source.host == self._dns and flow.original_destination.port == DNS_PORT
+        port = DNS_PORT if is_dns else flow.reply_source.port
+        return not self._allows(flow.client.host, flow.reply_source.host, flow.protocol, port)
 
     def _decide(self, client: str, server: str, protocol: int, port: int) -> bool:
         if client == server:
@@ -57,35 +59,44 @@ class Judge:
     def _is_node(self, address: str) -> bool:
         ip = ip_address(address)
         family = self._layout.family(ip.version)
-        if family is not None and ip in family.pods and ~int(ip) & int(family.own.hostmask) == 0:
+        if (
+            family is not None
+            and ip in family.cluster_cidr
+            and ~int(ip) & int(family.node_cidr.hostmask) == 0
+        ):
             return False
         return is_assigned(address)
 
 
-@netns.of_node
-def suspects(layout: Layout, model: Model) -> list[Flow]:
+@netns.in_pod_network
+def suspects(layout: NetworkLayout, model: Model) -> list[ConntrackEntry]:
     """Returns the flows that seem forbidden. Another thread may change the model meanwhile."""
     judge = Judge(layout, model)
     found = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
-            for body in conntrack.entries(kernel, family_of(family.gateway)):
+            for body in conntrack.dump_entries(kernel, family_of(family.gateway)):
                 # The search begins after the two directions, whose addresses may have any bytes.
                 if body.find(_TIME_WAIT, 2 * int.from_bytes(body[4:6], sys.byteorder)) < 0:
-                    flow = conntrack.flow_of(body)
+                    flow = conntrack.decode_entry(body)
                     found += [flow] * judge.forbids(flow)
     return found
 
 
-@netns.of_node
-def end(layout: Layout, model: Model, sets: Sets, table: str, flows: Iterable[Flow]) -> None:
+@netns.in_pod_network
+def end(layout: NetworkLayout, model: Model, sets: Sets, table: str, flows: Iterable[ConntrackEntry]) -> None:
     """Ends those of these flows that are forbidden. The model must be that of the table, and hold still."""
     forbidden = list(filter(Judge(layout, model).forbids, flows))
     ways_back: dict[int, set[bytes]] = {}
     for flow in forbidden:
-        if flow.protocol != socket.IPPROTO_TCP and flow.server.port:
-            ips = [ip_address(each.host) for each in (flow.server, flow.answered)]
-            key = ips[0].packed + ips[1].packed + port_key(flow.server.port) + port_key(flow.answered.port)
+        if flow.protocol != socket.IPPROTO_TCP and flow.reply_source.port:
+            ips = [ip_address(each.host) for each in (flow.reply_source, flow.reply_destination)]
+            key = (
+                ips[0].packed
+                + ips[1].packed
+                + port_key(flow.reply_source.port)
+                + port_key(flow.reply_destination.port)
+            )
             ways_back.setdefault(ips[0].version, set()).add(key)
     sets.commit(
         table,

@@ -7,10 +7,10 @@ one is deleted. All methods block, and raise OSError. Only one may run at a time
 import os
 from collections.abc import Collection, Iterable, Iterator
 
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.network.netfilter.conntrack import Flow
+from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies import drops, flows, table
 from orchestra_agent.network.policies.catalog import DIRECTIONS
 from orchestra_agent.network.policies.model import Model, Wanted
@@ -20,9 +20,9 @@ from orchestra_agent.network.policies.sets import Sets
 class Installer:
     """One table and its model. Its name is new, so that a late change by a dead agent fails."""
 
-    def __init__(self, layout: Layout, sets: Sets) -> None:
+    def __init__(self, layout: NetworkLayout, sets: Sets) -> None:
         self.layout = layout
-        self.name = layout.names.policy_tables + os.urandom(3).hex()
+        self.name = layout.names.policy_table_prefix + os.urandom(3).hex()
         self.model = Model(layout.names)
         self._sets = sets
 
@@ -37,7 +37,7 @@ class Installer:
         narrowing = (each for each in changes if each.is_added == each.name.endswith("isolated"))
         return self.model.isolates and any(narrowing)
 
-    def end_flows(self, suspects: Iterable[Flow]) -> None:
+    def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
         """Ends those of these flows that the table forbids."""
         flows.end(self.layout, self.model, self._sets, self.name, suspects)
 
@@ -52,9 +52,9 @@ class Installer:
                     yield *drops.decode(direction, key), packets
 
 
-def delete_tables(sets: Sets, layout: Layout, but: Collection[str]) -> None:
+def delete_tables(sets: Sets, layout: NetworkLayout, but: Collection[str]) -> None:
     """Deletes the node's tables for policies, except those with these names."""
     sets.delete_tables(name for name in nftables.policy_tables(layout.names) if name not in but)
 
 
-connect = netns.of_node(Sets)
+connect = netns.in_pod_network(Sets)

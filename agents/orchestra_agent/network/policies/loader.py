@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.addressing.ipam import number_of
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.ipam import pod_number_of
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ class PolicyGate:
         self.changed: Callable[[], None] = lambda: None
         # Each pod with its primary address, which is "" in the node's network, and None until it is known.
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
-        self._layout: Layout | None = None
+        self._layout: NetworkLayout | None = None
         self._enforcer: Enforcer | None = None
         self._is_loaded = asyncio.Event()
         # The orders of an initial list that is not complete yet.
@@ -49,7 +49,7 @@ class PolicyGate:
         if self._enforcer is not None:
             await self._enforcer.run()
 
-    async def use(self, layout: Layout | None) -> None:
+    async def use(self, layout: NetworkLayout | None) -> None:
         """Sets the node's layout."""
         before, self._layout = self._layout, layout
         if self._enforcer is not None and layout != before:
@@ -135,5 +135,5 @@ class PolicyGate:
             number = None if address is None else 0
             if address:
                 # A pod whose address is in none of the node's ranges is about to fail.
-                number = (number_of(self._layout, address) if self._layout else 0) or None
+                number = (pod_number_of(self._layout, address) if self._layout else 0) or None
             self._enforcer.set_pod(pod, number)

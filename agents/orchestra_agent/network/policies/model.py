@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import cycle
 from typing import Final, NamedTuple
 
-from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import DIRECTIONS, EVERYTHING, Ports, Subject
 from orchestra_agent.network.policies.classes import Class, Classes
@@ -40,7 +40,7 @@ class Wanted(NamedTuple):
 class Model:
     """What one table holds. After a failed transaction the model is wrong, so make both again."""
 
-    def __init__(self, names: Names) -> None:
+    def __init__(self, names: KernelNames) -> None:
         self._names = names
         self._classes = Classes()
         self._version = -1
@@ -136,7 +136,7 @@ class Model:
     def _cell_changes(
         self, pod: int, direction: str, cells: list[_Cell], before: Mapping[Ports, int]
     ) -> Iterator[Change]:
-        device = table.device_key(self._names.pod(pod))
+        device = table.device_key(self._names.pod_device(pod))
         deleted: list[Element] = []
         added: list[Element] = []
         for number, old, new in cells:
@@ -154,7 +154,7 @@ class Model:
     def _isolation(self, before: Mapping[_Side, Row]) -> Iterator[Change]:
         for mine, others, is_added in ((self._rows, before, True), (before, self._rows, False)):
             sides = mine.keys() - others.keys()
-            keys = {pod: table.device_key(self._names.pod(pod)) for pod, _ in sides}
+            keys = {pod: table.device_key(self._names.pod_device(pod)) for pod, _ in sides}
             for pod, key in keys.items():
                 if not any((pod, direction) in others for direction in DIRECTIONS):
                     yield Change("hairpins", is_added, [(key + key, NOTHING, b"")])

@@ -6,7 +6,7 @@ from typing import Final
 from orchestra_agent.network.policies.catalog import EVERYTHING, Peer, Ports, Subject
 from orchestra_agent.network.policies.classes import OVERLAPS_MAX, Class
 from orchestra_agent.network.policies.table import is_range
-from orchestra_agent.network.services.frontends import PROTOCOLS
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS
 
 # The limits of one profile: its classes, the elements for its ports, and the steps of merging them.
 CLASSES_MAX: Final = 20_000
@@ -98,7 +98,7 @@ class Profile:
 
 
 def _one_port(protocol: str, port: int) -> Ports:
-    return frozenset({(PROTOCOLS[protocol], port, port)})
+    return frozenset({(PROTOCOL_NUMBERS[protocol], port, port)})
 
 
 def _union(parts: Iterable[Ports]) -> Ports:

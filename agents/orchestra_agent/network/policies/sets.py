@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final
 
-from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, Request, attribute, attributes
+from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, Request, decode_attributes, encode_attribute
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.nftables import INET
 from orchestra_agent.network.policies.table import LAST_KEY, NOTHING, VALUE, Change, Element
@@ -48,23 +48,23 @@ class Sets(Netlink):
 
     def delete_tables(self, tables: Iterable[str]) -> None:
         """Deletes tables."""
-        self._transact([(_DELTABLE, 0, _HEAD + attribute(_TABLE, table)) for table in tables])
+        self._transact([(_DELTABLE, 0, _HEAD + encode_attribute(_TABLE, table)) for table in tables])
 
     def take_counts(self, table: str, name: str) -> list[tuple[bytes, int]]:
         """Empties a set whose elements have counters, and returns each key with its number of packets."""
         found = []
-        for element in nftables.elements(self, INET, table, name):
-            counter = attributes(attributes(element[_EXPRESSION])[_EXPRESSION_DATA])
-            found.append((attributes(element[_KEY])[_DATA], int.from_bytes(counter[_PACKETS], "big")))
+        for element in nftables.dump_set_elements(self, INET, table, name):
+            counter = decode_attributes(decode_attributes(element[_EXPRESSION])[_EXPRESSION_DATA])
+            found.append((decode_attributes(element[_KEY])[_DATA], int.from_bytes(counter[_PACKETS], "big")))
         if found:
             self._transact([(_DELSETELEM, 0, _set(table, name))])
         return found
 
     def _transact(self, requests: Sequence[Request]) -> None:
         if requests:
-            room = self.make_room(sum(len(body) + 16 for _, _, body in requests) + 64)
+            room = self.grow_send_buffer(sum(len(body) + 16 for _, _, body in requests) + 64)
             for batch in _batches(requests, room):
-                nftables.transact(self, batch)
+                nftables.commit_requests(self, batch)
 
 
 def _batches(requests: Sequence[Request], room: int) -> Iterator[Sequence[Request]]:
@@ -80,7 +80,7 @@ def _batches(requests: Sequence[Request], room: int) -> Iterator[Sequence[Reques
 
 
 def _set(table: str, name: str) -> bytes:
-    return _HEAD + attribute(_TABLE, table) + attribute(_SET, name)
+    return _HEAD + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
 
 
 def _request(table: str, name: str, is_added: bool, elements: Sequence[Element]) -> Request:
@@ -89,7 +89,7 @@ def _request(table: str, name: str, is_added: bool, elements: Sequence[Element])
         sent = rest if is_added or kind != VALUE else b""
         before, between = _frame(len(key), kind if sent else NOTHING, len(sent))
         parts += (before, key, between, sent)
-    body = _set(table, name) + attribute(_ELEMENTS | NESTED, b"".join(parts))
+    body = _set(table, name) + encode_attribute(_ELEMENTS | NESTED, b"".join(parts))
     return (_NEWSETELEM, _CREATE, body) if is_added else (_DELSETELEM, 0, body)
 
 
@@ -98,8 +98,10 @@ def _frame(key_size: int, kind: int, size: int) -> tuple[bytes, bytes]:
     """Returns the bytes before an element's key and before its second part. Both sizes are multiples of 4."""
     second = b""
     if kind in (VALUE, LAST_KEY):
-        second = attribute(kind | NESTED, attribute(_DATA, bytes(size)))
+        second = encode_attribute(kind | NESTED, encode_attribute(_DATA, bytes(size)))
     elif kind != NOTHING:
-        second = attribute(kind, bytes(size))
-    key = attribute(_KEY | NESTED, attribute(_DATA, bytes(key_size)))
-    return attribute(_ELEMENT | NESTED, key + second)[: 4 + len(key) - key_size], second[: len(second) - size]
+        second = encode_attribute(kind, bytes(size))
+    key = encode_attribute(_KEY | NESTED, encode_attribute(_DATA, bytes(key_size)))
+    return encode_attribute(_ELEMENT | NESTED, key + second)[: 4 + len(key) - key_size], second[
+        : len(second) - size
+    ]

@@ -22,8 +22,8 @@ import sys
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra_agent.network.addressing.layout import DNS_PORT, Family, Layout
-from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES, keyword
+from orchestra_agent.network.addressing.layout import DNS_PORT, FamilyRanges, NetworkLayout
+from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES, family_keyword
 from orchestra_agent.network.policies.catalog import DIRECTIONS, EGRESS, INGRESS
 
 ANY_CLASS: Final = 1
@@ -109,7 +109,7 @@ def range_elements(version: int, first: int, end: int, number: int) -> list[Elem
     ]
 
 
-def empty_table(name: str, layout: Layout) -> str:
+def empty_table(name: str, layout: NetworkLayout) -> str:
     """Returns the nft text of a table that isolates no pod yet."""
     parts = (
         _sets(),
@@ -154,20 +154,20 @@ def _sets() -> str:
     return found
 
 
-def _from_proxy(family: Family) -> str:
+def _from_proxy(family: FamilyRanges) -> str:
     """Matches the proxy's address of every node, because several nodes may share this kernel."""
-    ip = keyword(family.version)
-    last = family.own.hostmask
-    return f"meta iif 0 {ip} saddr {family.pods} {ip} saddr & {last} == {last} goto arriving"
+    ip = family_keyword(family.version)
+    last = family.node_cidr.hostmask
+    return f"meta iif 0 {ip} saddr {family.cluster_cidr} {ip} saddr & {last} == {last} goto arriving"
 
 
-def _entries(layout: Layout) -> str:
+def _entries(layout: NetworkLayout) -> str:
     primary = layout.families[0]
-    dns = f"{keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
+    dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
     ended = (
         f"{ip} saddr . {ip} daddr . th sport . th dport @ended{version} drop"
         for version in VERSIONS
-        for ip in [keyword(version)]
+        for ip in [family_keyword(version)]
     )
     isolated = (f"{device} @{each}_isolated drop" for device in ("iifname", "oifname") for each in DIRECTIONS)
     return f"""
@@ -184,7 +184,7 @@ def _entries(layout: Layout) -> str:
     chain to_node {{
         type filter hook input priority 0;
         ct state established,related accept
-        iifname != "{layout.names.pods}*" accept
+        iifname != "{layout.names.pod_device_prefix}*" accept
         jump screen
         iifname @{EGRESS}_isolated {dns} ct original proto-dst {DNS_PORT} goto dns
         iifname @{EGRESS}_isolated goto {EGRESS}
@@ -221,7 +221,7 @@ def _judging(chain: str, direction: str, port: str, onward: str) -> str:
     classes = []
     counts = []
     for version in VERSIONS:
-        address = f"{keyword(version)} {other}"
+        address = f"{family_keyword(version)} {other}"
         key = f"{device} . {address} . meta l4proto . {port}"
         dropped = f"@{direction}_dropped{version}"
         classes += [

@@ -56,37 +56,37 @@ class _Membership:
 _membership: Final = _Membership()
 
 
-def join(settings: AgentSettings) -> None:
-    """Enters the namespaces. `ids.own` and `netns.node` tell the outcome. It needs a single thread.
+def enter_namespaces(settings: AgentSettings) -> None:
+    """Enters the namespaces. `ids.own` and `netns.pod_network` tell the outcome. It needs a single thread.
 
     Raises: OrchestraError if the data directory cannot be used.
     """
     if settings.runtime == "host":
         user_ids.own.why_not = "the agent runs with --runtime=host"
         return
-    netns.node.why_not = rootless.why_no_network()
-    if netns.node.why_not or settings.network == HOST:
+    netns.pod_network.unavailable_reason = rootless.why_no_network()
+    if netns.pod_network.unavailable_reason or settings.network == HOST:
         user_namespace.enter_for(settings.data_dir)
         return
     _membership.user, _membership.network = os.geteuid(), _network_of(settings)
     kept = settings.data_dir / NETWORK_FILE
     try:
-        if (namespace := user_namespace.of_spawner(settings.data_dir)) is not None:
+        if (namespace := user_namespace.open_spawner_namespace(settings.data_dir)) is not None:
             user_namespace.enter(namespace)
             os.close(namespace)
             # Running pods stay in their network, also if the masters have other addresses now.
             with contextlib.suppress(FileNotFoundError):
                 _membership.network = kept.read_text(errors="replace")[:_NAME_CHARS] or _membership.network
         elif why := rootless.why_no_ids():
-            raise user_namespace.Unavailable(why)
+            raise user_namespace.UserNamespaceUnavailable(why)
         os.umask(FILES_UMASK)
         with locked(settings.data_dir):
             kept.write_text(_membership.network)
         _meet()
-    except user_namespace.Unavailable as error:
+    except user_namespace.UserNamespaceUnavailable as error:
         user_ids.own.why_not = str(error)
     except OSError as error:
-        netns.node.why_not = str(error)
+        netns.pod_network.unavailable_reason = str(error)
         user_namespace.enter_for(settings.data_dir)
 
 
@@ -127,9 +127,9 @@ def _start_keeper(connection: socket.socket) -> None:
         listener.listen(socket.SOMAXCONN)
         connection.connect(_membership.name)
         if not user_ids.own.count:
-            with open(user_namespace.make(), "rb", buffering=0) as namespace:
+            with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
-        network = os.dup(netns.node.namespace) if netns.node.is_apart else netns.new()
+        network = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
             given = (listener.fileno(), network)
             words = [
@@ -153,19 +153,19 @@ def _take(said: str, user: int, network: int) -> None:
     with open(user, "rb", buffering=0), open(network, "rb", buffering=0):
         if not user_ids.own.count:
             user_namespace.enter(user)
-        node = netns.node
-        if not user_namespace.is_own(user) or (
-            node.is_apart and not os.path.sameopenfile(network, node.namespace)
+        node = netns.pod_network
+        if not user_namespace.is_current(user) or (
+            node.is_rootless and not os.path.sameopenfile(network, node.fd)
         ):
             raise OSError("other agents have made a new pod network: run this one once with --stop-pods")
         if said != "+":
             raise OSError(said)
-        if not node.is_apart:
-            node.namespace = os.dup(network)
+        if not node.is_rootless:
+            node.fd = os.dup(network)
             node.tunnel_source = uplink.ADDRESS if _membership.network == _TUNNEL else None
 
 
-async def keep_network() -> None:
+async def supervise_holder() -> None:
     """Starts a new keeper for the same namespaces whenever the old one ends, until it is cancelled."""
     while (connection := _membership.connection) is not None:
         connection.setblocking(False)

@@ -42,12 +42,12 @@ _GUARD: Final = f"""table ip orchestra-uplink {{
 
 def start(network: int, alive: int, *, with_tunnel: bool) -> "subprocess.Popen[bytes]":
     """Connects a network namespace until the pipe `alive` is closed. Blocks. Raises: OSError."""
-    netns.call(network, nftables.commit, [_GUARD])
+    netns.call_in(network, nftables.commit, [_GUARD])
     mtu = _TUNNEL_MTU if with_tunnel else _MTU
     with tempfile.TemporaryDirectory() as folder:
         process = _run(network, alive, f"--mtu={mtu}", *[f"--api-socket={folder}/api"] * with_tunnel)
         try:
-            netns.call(network, _configure, mtu)
+            netns.call_in(network, _configure, mtu)
             if with_tunnel:
                 _forward_tunnel(f"{folder}/api")
         except OSError:
@@ -93,8 +93,8 @@ def _forward_tunnel(path: str) -> None:
 
 def _configure(mtu: int) -> None:
     with Rtnetlink() as kernel:
-        link = kernel.link(_DEVICE).number
-        devices.set_setting(f"ipv4/conf/{_DEVICE}/route_localnet", 1)
+        link = kernel.link(_DEVICE).ifindex
+        devices.set_sysctl(f"ipv4/conf/{_DEVICE}/route_localnet", 1)
         kernel.set_up(link, mtu=mtu)
         kernel.add_address(link, ADDRESS)
         kernel.set_route(Route(_RANGE, link))

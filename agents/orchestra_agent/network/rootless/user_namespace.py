@@ -19,18 +19,18 @@ from orchestra_agent.runtime.spawner import namespaces, process_tags, syscalls
 _MAPS: Final = ("uid_map", "gid_map")
 
 
-class Unavailable(OrchestraError):
+class UserNamespaceUnavailable(OrchestraError):
     """The machine does not allow what an ordinary user's agent has tried. The message says why."""
 
 
-def of_spawner(data_dir: Path) -> int | None:
+def open_spawner_namespace(data_dir: Path) -> int | None:
     """Opens the user namespace of a living spawner, which its agent has to share. None if there is none.
 
     Raises: Unavailable if that spawner has only one id, or if the node has to stay with one.
     """
     if Layout(data_dir / "images").has_unmarked_images:
         # With more ids the node would have to pull them again, and their users could not write their volumes.
-        raise Unavailable(
+        raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.OLDER_THAN_IDS}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
@@ -45,28 +45,28 @@ def of_spawner(data_dir: Path) -> int | None:
         except OSError:
             # It has just ended.
             continue
-        if len(lines) > 1 and not is_own(namespace):
+        if len(lines) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)
-        raise Unavailable(
+        raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's pods {rootless.OLDER_THAN_IDS}: run it once with --stop-pods"
         )
     return None
 
 
-def is_own(namespace: int) -> bool:
+def is_current(namespace: int) -> bool:
     """Returns whether this process is in a user namespace."""
     return os.path.samestat(os.fstat(namespace), os.stat("/proc/self/ns/user"))
 
 
-def make() -> int:
+def create() -> int:
     """Makes a namespace in which containers can run, and opens it. Raises: Unavailable.
 
     A child process tries everything first, because nothing leads back out of a user namespace.
     """
     if why := rootless.why_no_ids():
-        raise Unavailable(why)
+        raise UserNamespaceUnavailable(why)
     (answers, answer), (mapped, say_mapped) = os.pipe(), os.pipe()
     if not (pid := os.fork()):
         try:
@@ -82,8 +82,8 @@ def make() -> int:
         os.write(say_mapped, b"+")
         _expect(answers)
         return os.open(f"/proc/{pid}/ns/user", os.O_RDONLY)
-    except (Unavailable, OSError) as error:
-        raise Unavailable(rootless.why_no_namespaces() or str(error)) from None
+    except (UserNamespaceUnavailable, OSError) as error:
+        raise UserNamespaceUnavailable(rootless.why_no_namespaces() or str(error)) from None
     finally:
         os.close(answers)
         os.close(say_mapped)
@@ -105,7 +105,7 @@ def _try_out(answer: int, mapped: int) -> None:
 
 def _expect(answers: int) -> None:
     if (said := os.read(answers, 512).decode(errors="replace")) != "+":
-        raise Unavailable(f"this user cannot make namespaces here ({said or 'unknown'})")
+        raise UserNamespaceUnavailable(f"this user cannot make namespaces here ({said or 'unknown'})")
 
 
 def _map(pid: int) -> None:
@@ -124,7 +124,9 @@ def _map(pid: int) -> None:
             check=False,
         )
         if done.returncode:
-            raise Unavailable(done.stderr.strip()[:300] or f"{name} has exited with {done.returncode}")
+            raise UserNamespaceUnavailable(
+                done.stderr.strip()[:300] or f"{name} has exited with {done.returncode}"
+            )
 
 
 def enter(namespace: int) -> None:
@@ -143,7 +145,7 @@ def enter_for(data_dir: Path) -> None:
     if not os.geteuid():
         return
     try:
-        with open(of_spawner(data_dir) or make(), "rb", buffering=0) as namespace:
+        with open(open_spawner_namespace(data_dir) or create(), "rb", buffering=0) as namespace:
             enter(namespace.fileno())
-    except (Unavailable, OSError) as error:
+    except (UserNamespaceUnavailable, OSError) as error:
         own.why_not = str(error)

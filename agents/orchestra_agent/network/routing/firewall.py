@@ -13,7 +13,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.pod_network.links import PodLinks
@@ -28,7 +28,7 @@ _POLL_S: Final = 3.0
 _BATCH_WAIT_S: Final = 0.5
 
 
-class Firewall:
+class FirewallMonitor:
     """What the machine's other rules do to pods. `changed` is called when `problem` has changed."""
 
     def __init__(self, pods: PodLinks, changed: Callable[[], None]) -> None:
@@ -48,7 +48,7 @@ class Firewall:
             self._ports = ports
             self._is_due.set()
 
-    async def check(self, layout: Layout) -> str:
+    async def check(self, layout: NetworkLayout) -> str:
         """Opens iptables, and returns which packets are still dropped, or "". Raises: OSError.
 
         The node's rules must be in the kernel.
@@ -56,20 +56,22 @@ class Firewall:
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
         try:
-            for program in await in_thread(iptables.open_for_pods, layout, self._ports):
+            for program in await in_thread(iptables.accept_pod_traffic, layout, self._ports):
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program
                 )
         except OSError as error:
             log.warning("cannot add rules for pods to the firewall", why=error)
-        async with self._pods.changing:
-            numbers = self._pods.pool.free(layout)[-2:]
-            return await in_thread(trial, layout, numbers) if len(numbers) == 2 else self.problem
+        async with self._pods.device_lock:
+            numbers = self._pods.pool.free_numbers(layout)[-2:]
+            return (
+                await in_thread(find_dropped_traffic, layout, numbers) if len(numbers) == 2 else self.problem
+            )
 
     async def run(self, changing: asyncio.Lock) -> None:
         """Checks after each change of another program's rules, until it is cancelled.
 
-        `changing` is held while the layout changes.
+        `device_lock` is held while the layout changes.
         """
         outline = b""
         last = ""
@@ -112,19 +114,19 @@ class Firewall:
     def _legacy_outline(self, before: bytes) -> bytes:
         families = self._pods.layout.families if self._pods.layout is not None else ()
         try:
-            return b"".join(iptables.legacy_outline(family.version) for family in families)
+            return b"".join(iptables.legacy_fingerprint(family.version) for family in families)
         except (BlockingIOError, PermissionError):
             # The table has changed between two calls, or the agent lacks CAP_NET_RAW.
             return before
 
 
-def _has_foreign_rules(layout: Layout) -> bool:
+def _has_foreign_rules(layout: NetworkLayout) -> bool:
     return nftables.has_foreign_tables() or any(
         iptables.has_legacy_table(each.version) for each in layout.families
     )
 
 
-def trial(layout: Layout, numbers: Sequence[int]) -> str:
+def find_dropped_traffic(layout: NetworkLayout, numbers: Sequence[int]) -> str:
     """Sends datagrams as two pods would, and returns a sentence that says which are dropped, or "".
 
     `numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
@@ -133,7 +135,7 @@ def trial(layout: Layout, numbers: Sequence[int]) -> str:
         namespaces = []
         for number in numbers:
             with netns.entered(None):
-                namespaces.append(netns.current())
+                namespaces.append(netns.open_current())
             stack.callback(os.close, namespaces[-1])
             devices.connect_pod(layout, number, namespaces[-1], 1500)
         for family in layout.families:
@@ -141,11 +143,11 @@ def trial(layout: Layout, numbers: Sequence[int]) -> str:
             pods = []
             for number, namespace in zip(numbers, namespaces, strict=True):
                 with netns.entered(namespace):
-                    pods.append(stack.enter_context(_bound(family.own[number])))
+                    pods.append(stack.enter_context(_bound(family.node_cidr[number])))
             for sender, receiver, host, where in (
-                (pods[0], pods[1], family.own[numbers[1]], "between pods"),
-                (pods[0], node, family.trial_address, "from pods to the node's DNS"),
-                (node, pods[0], family.own[numbers[0]], "from the node to pods"),
+                (pods[0], pods[1], family.node_cidr[numbers[1]], "between pods"),
+                (pods[0], node, family.firewall_test_address, "from pods to the node's DNS"),
+                (node, pods[0], family.node_cidr[numbers[0]], "from the node to pods"),
             ):
                 if not any(_arrives(sender, receiver, host) for _ in range(_TRIES)):
                     packets = "packets" if len(layout.families) == 1 else f"IPv{family.version} packets"

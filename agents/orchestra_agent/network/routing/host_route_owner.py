@@ -14,7 +14,7 @@ import socket
 _RETRY_S = 0.05
 
 
-async def claim_host(cluster: str) -> socket.socket:
+async def acquire_host_route_lock(cluster: str) -> socket.socket:
     """Waits until this agent holds its cluster's claim, which lasts until the returned socket is closed."""
     name = f"\0orchestra-host-{cluster}"
     while True:

@@ -14,13 +14,13 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.pods.path_faults import Fault
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing import device_repair
-from orchestra_agent.network.routing.host_route_owner import claim_host
-from orchestra_agent.network.routing.peers import Paths, PeerRoutes, Ways
+from orchestra_agent.network.routing.host_route_owner import acquire_host_route_lock
+from orchestra_agent.network.routing.peers import PeerRoutes, RouteOverrides, RoutingState
 from orchestra_agent.node.address import is_assigned
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ _RETRY_S: Final = 5.0
 class NodeRoutes:
     """The routes to other nodes, and the checks of those paths.
 
-    `changing` is held while the layout changes. `is_connected` says whether a master keeps the topology
+    `device_lock` is held while the layout changes. `is_connected` says whether a master keeps the topology
     current, and `changed` is called when `paths` or `faults` may have changed.
     """
 
@@ -56,12 +56,12 @@ class NodeRoutes:
         self._changing = changing
         self._is_connected = is_connected
         self._changed = changed
-        self.paths = Paths()
+        self.paths = RoutingState()
         self._serves_host = self._had_rootless = False
         # None until there is a node on another machine.
         self._checks: PathChecks | None = None
         # The layout for the checks' sockets, or None while there is nothing to check.
-        self._checked: Layout | None = None
+        self._checked: NetworkLayout | None = None
         self._checked_changed = asyncio.Event()
         self._is_due = asyncio.Event()
         self._verdicts_changed = asyncio.Event()
@@ -82,21 +82,25 @@ class NodeRoutes:
         if self._checks is not None:
             self._checks.alarm()
 
-    async def sync(self, layout: Layout | None) -> None:
-        """Mends the devices and sets the routes. The caller holds `changing`. None ends the checks."""
+    async def sync(self, layout: NetworkLayout | None) -> None:
+        """Mends the devices and sets the routes. The caller holds `device_lock`. None ends the checks."""
         if layout is None:
-            self.paths = Paths()
+            self.paths = RoutingState()
             self._check(None)
             return
         ways = dict(self._checks.ways) if self._checks is not None else None
-        async with self._pods.changing:
+        async with self._pods.device_lock:
             nodes = list(self._topology.nodes.values())
-            if netns.node.is_apart:
+            if netns.pod_network.is_rootless:
                 # The nodes of this machine need no routes, and from there they look like any other.
-                nodes = [each for each in nodes if netns.node.tunnel_source and not is_assigned(each.address)]
+                nodes = [
+                    each
+                    for each in nodes
+                    if netns.pod_network.tunnel_source and not is_assigned(each.address)
+                ]
             try:
                 self.paths, names = await in_thread(
-                    self._sync, layout, nodes, self._pods.numbers(layout), ways
+                    self._sync, layout, nodes, self._pods.linked_pod_numbers(layout), ways
                 )
             except OSError as error:
                 # For example, a device has just gone.
@@ -106,23 +110,27 @@ class NodeRoutes:
             await self._pods.reconnect(layout, names)
         self._check(layout if self.paths.each else None)
 
-    @netns.of_node
+    @netns.in_pod_network
     def _sync(
-        self, layout: Layout, nodes: list[wire.NodeNetwork], numbers: list[int], ways: Ways | None
-    ) -> tuple[Paths, set[str]]:
+        self,
+        layout: NetworkLayout,
+        nodes: list[wire.NodeNetwork],
+        numbers: list[int],
+        ways: RouteOverrides | None,
+    ) -> tuple[RoutingState, set[str]]:
         names = layout.names
         with Rtnetlink() as kernel:
-            found = device_repair.mend(kernel, layout, numbers)
+            found = device_repair.repair(kernel, layout, numbers)
             paths = self._peers.sync(kernel, found, layout, nodes, ways, serves_host=self._serves_host)
         has_rootless = any(each.is_rootless for each in nodes)
         if paths.tunnelled and (has_rootless or self._had_rootless):
-            devices.offload_checksums(names.tunnel, not has_rootless)
+            devices.set_checksum_offload(names.tunnel_device, not has_rootless)
             self._had_rootless = has_rootless
-        own = (names.pods, names.tunnel)
-        self._own_links = {link.number for name, link in found.links.items() if name.startswith(own)}
+        own = (names.pod_device_prefix, names.tunnel_device)
+        self._own_links = {link.ifindex for name, link in found.links.items() if name.startswith(own)}
         return paths, set(found.links)
 
-    def _check(self, layout: Layout | None) -> None:
+    def _check(self, layout: NetworkLayout | None) -> None:
         if layout is not None and self._checks is None:
             from orchestra_agent.network.routing.paths.checks import PathChecks
 
@@ -136,7 +144,7 @@ class NodeRoutes:
             self._checked_changed.set()
 
     def _is_awake(self, node: str) -> bool:
-        return node in self._topology.awake and self._is_connected()
+        return node in self._topology.ready_nodes and self._is_connected()
 
     # -- tasks -------------------------------------------------------------------------------------
 
@@ -147,7 +155,11 @@ class NodeRoutes:
         """
         groups = rtnetlink.ALL_CHANGES
         with netlink.notifications(
-            netlink.ROUTE, groups, self._notified, rtnetlink.WITHOUT_ARP, make_socket=netns.node_socket
+            netlink.ROUTE,
+            groups,
+            self._notified,
+            rtnetlink.SKIP_LEARNED_NEIGHBOURS,
+            make_socket=netns.pod_network_socket,
         ):
             while True:
                 self._is_due.clear()
@@ -170,7 +182,7 @@ class NodeRoutes:
 
     async def serve_host(self) -> None:
         """Takes this node's turn at serving the machine's own connections, and keeps it."""
-        with await claim_host(self._topology.cluster.pod_cidrs[0]):
+        with await acquire_host_route_lock(self._topology.cluster.pod_cidrs[0]):
             self._serves_host = True
             self._is_due.set()
             await asyncio.Event().wait()
@@ -185,7 +197,7 @@ class NodeRoutes:
             else:
                 await first_of(moved, self._probe(self._checks, self._checked))
 
-    async def _probe(self, checks: "PathChecks", layout: Layout) -> None:
+    async def _probe(self, checks: "PathChecks", layout: NetworkLayout) -> None:
         from orchestra_agent.network.routing.paths.sockets import ProbeSockets
 
         with contextlib.ExitStack() as stack:
@@ -202,7 +214,7 @@ class NodeRoutes:
         while await self._verdicts_changed.wait():
             self._verdicts_changed.clear()
             if self._checks is not None:
-                self._pods.rules.avoid(self._checks.silent_nodes())
+                self._pods.rules.set_unreachable_nodes(self._checks.silent_nodes())
                 if self._checks.ways != self.paths.ways:
                     self._is_due.set()
                 self._changed()

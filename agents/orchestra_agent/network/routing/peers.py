@@ -11,11 +11,11 @@ from ipaddress import ip_network
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import Ip, Range
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import (
     BLACKHOLE,
     LOCAL,
-    OUR_PROTOCOL,
+    ORCHESTRA_PROTOCOL,
     Link,
     Neighbour,
     Route,
@@ -23,10 +23,10 @@ from orchestra.linux.rtnetlink import (
 )
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import VXLAN_PORT, Layout, gateway_of, mac_of, tunnel_id
+from orchestra_agent.network.addressing.layout import VXLAN_PORT, NetworkLayout, gateway_of, mac_of, vni_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.routing.device_repair import Snapshot
-from orchestra_agent.network.services.frontends import parsed
+from orchestra_agent.network.routing.device_repair import KernelSnapshot
+from orchestra_agent.network.services.frontends import parse_ip
 
 _ETHERNET_MTU: Final = 1500
 # The outer IP, UDP and VXLAN headers and the inner Ethernet header, by the IP version between nodes.
@@ -35,7 +35,7 @@ _VXLAN_BYTES: Final = {4: 50, 6: 70}
 _IPV6_MTU_MIN: Final = 1280
 
 
-class Way(NamedTuple):
+class RouteOverride(NamedTuple):
     """What trying a path has shown to be necessary."""
 
     # Whether it takes the tunnel although plain routes could lead there.
@@ -45,17 +45,17 @@ class Way(NamedTuple):
 
 
 # The ways that are not the usual one, by the range that they lead to.
-Ways = Mapping[Range, Way]
+RouteOverrides = Mapping[IpNetwork, RouteOverride]
 
 
-class Path(NamedTuple):
+class PeerPath(NamedTuple):
     """The way to one range of a node on another machine."""
 
     node: str
     address: Ip
     # The node's first range, from which its VNI and MAC address are derived.
-    primary: Range
-    to: Range
+    primary: IpNetwork
+    to: IpNetwork
     # Whether plain routes could lead there.
     is_near: bool
     # The MTU of the device that its packets take.
@@ -63,7 +63,7 @@ class Path(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Paths:
+class RoutingState:
     """How the pods of other nodes are reached."""
 
     # Whether plain routes lead to some nodes, and whether the tunnel does.
@@ -75,15 +75,15 @@ class Paths:
     mtu: int = _ETHERNET_MTU
     # Why routes or the tunnel could not be set up; "" if they could.
     error: str = ""
-    each: Mapping[Range, Path] = field(default_factory=dict)
-    ways: Ways = field(default_factory=dict)
+    each: Mapping[IpNetwork, PeerPath] = field(default_factory=dict)
+    ways: RouteOverrides = field(default_factory=dict)
 
 
 class _Survey(NamedTuple):
     """What the machine's routing table says about the other nodes."""
 
     # The paths, each with the device that leads to its node, or None if none does.
-    paths: list[tuple[Path, Link | None]]
+    paths: list[tuple[PeerPath, Link | None]]
     unreachable: list[str]
     # Whether one of the nodes is on this machine.
     has_siblings: bool
@@ -101,31 +101,31 @@ class PeerRoutes:
     def sync(
         self,
         kernel: Rtnetlink,
-        found: Snapshot,
-        layout: Layout,
+        found: KernelSnapshot,
+        layout: NetworkLayout,
         nodes: Iterable[wire.NodeNetwork],
-        ways: Ways | None = None,
+        ways: RouteOverrides | None = None,
         *,
         serves_host: bool,
-    ) -> Paths:
+    ) -> RoutingState:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
         Without `ways` it keeps those of the previous agent. `serves_host` says that this node serves the
         machine's own connections to cluster IPs (see host_route_owner.py). The call blocks.
         Raises: OSError.
         """
-        links = {link.number: link for link in found.links.values()}
-        metric = layout.names.metric
+        links = {link.ifindex: link for link in found.links.values()}
+        metric = layout.names.route_metric
         paths, unreachable, has_siblings = self._survey(kernel, layout, links, nodes)
         ways = _ways_in(found, layout, paths) if ways is None else ways
-        gateway = kernel.link(layout.names.gateway).number
+        gateway = kernel.link(layout.names.gateway_device).ifindex
         wanted = _cluster_routes(layout, gateway, serves_host)
         far = []
         mtus = []
         for path, link in paths:
-            way = ways.get(path.to, Way())
+            way = ways.get(path.to, RouteOverride())
             if link is not None and path.is_near and not way.tunnel:
-                wanted.add(Route(path.to, link.number, path.address, metric=metric, mtu=way.mtu))
+                wanted.add(Route(path.to, link.ifindex, path.address, metric=metric, mtu=way.mtu))
                 mtus.append(link.mtu)
             elif link is not None:
                 far.append(path)
@@ -143,10 +143,14 @@ class PeerRoutes:
         _replace_routes(kernel, found.routes, wanted, gateway, metric)
         each = {path.to: path for path, _ in paths} | {path.to: path._replace(mtu=mtu) for path in far}
         mtu = max(min([mtu, *(way.mtu for way in ways.values() if way.mtu)]), least)
-        return Paths(direct, bool(far), tuple(sorted(set(unreachable))), mtu, why, each, ways)
+        return RoutingState(direct, bool(far), tuple(sorted(set(unreachable))), mtu, why, each, ways)
 
     def _survey(
-        self, kernel: Rtnetlink, layout: Layout, links: Mapping[int, Link], nodes: Iterable[wire.NodeNetwork]
+        self,
+        kernel: Rtnetlink,
+        layout: NetworkLayout,
+        links: Mapping[int, Link],
+        nodes: Iterable[wire.NodeNetwork],
     ) -> _Survey:
         paths = []
         unreachable = []
@@ -156,7 +160,7 @@ class PeerRoutes:
             ranges = _ranges_of(node, layout)
             if node.name == layout.node or not ranges:
                 continue
-            route = kernel.hop_to(address) if address is not None else None
+            route = kernel.next_hop(address) if address is not None else None
             if route is not None and route.kind == LOCAL:
                 has_siblings = True
                 continue
@@ -171,7 +175,7 @@ class PeerRoutes:
             if address is not None:
                 paths += [
                     (
-                        Path(
+                        PeerPath(
                             node.name, address, ranges[0], to, is_near and to.version == address.version, mtu
                         ),
                         link,
@@ -181,30 +185,39 @@ class PeerRoutes:
         return _Survey(paths, unreachable, has_siblings)
 
 
-def _ways_in(found: Snapshot, layout: Layout, paths: Iterable[tuple[Path, Link | None]]) -> Ways:
+def _ways_in(
+    found: KernelSnapshot, layout: NetworkLayout, paths: Iterable[tuple[PeerPath, Link | None]]
+) -> RouteOverrides:
     """Returns the ways that the kernel's routes take."""
-    routes = {route.to: route for route in found.routes if route.metric == layout.names.metric}
-    tunnel = found.links.get(layout.names.tunnel)
+    routes = {route.to: route for route in found.routes if route.metric == layout.names.route_metric}
+    tunnel = found.links.get(layout.names.tunnel_device)
     ways = {
-        path.to: Way(path.is_near and tunnel is not None and route.link == tunnel.number, route.mtu)
+        path.to: RouteOverride(
+            path.is_near and tunnel is not None and route.link == tunnel.ifindex, route.mtu
+        )
         for path, _ in paths
         if (route := routes.get(path.to)) is not None
     }
-    return {to: way for to, way in ways.items() if way != Way()}
+    return {to: way for to, way in ways.items() if way != RouteOverride()}
 
 
 def _sync_tunnel(
-    kernel: Rtnetlink, found: Snapshot, layout: Layout, paths: list[Path] | None, ways: Ways, mtu: int
+    kernel: Rtnetlink,
+    found: KernelSnapshot,
+    layout: NetworkLayout,
+    paths: list[PeerPath] | None,
+    ways: RouteOverrides,
+    mtu: int,
 ) -> set[Route]:
     """Makes the tunnel serve exactly these paths, and returns their routes. None removes the tunnel."""
     if paths is None:
-        kernel.delete_link(layout.names.tunnel)
+        kernel.delete_link(layout.names.tunnel_device)
         return set()
     link, is_untouched = _open_tunnel(kernel, found, layout, mtu)
     wanted = set()
     for path in paths:
         mac = mac_of(gateway_of(path.primary))
-        wanted.add(Neighbour(link, path.address, mac, tunnel_id(path.primary)))
+        wanted.add(Neighbour(link, path.address, mac, vni_of(path.primary)))
         wanted.add(Neighbour(link, gateway_of(path.to), mac))
     present = {
         each for each in (found.neighbours if is_untouched else kernel.neighbours()) if each.link == link
@@ -215,43 +228,45 @@ def _sync_tunnel(
         kernel.set_neighbour(neighbour)
     # With the gateway as their source, the answers to the host's packets take the tunnel too.
     sources = {family.version: family.gateway for family in layout.families}
-    metric = layout.names.metric
+    metric = layout.names.route_metric
     return {
-        Route(to, link, gateway_of(to), sources[to.version], metric, mtu=ways.get(to, Way()).mtu)
+        Route(to, link, gateway_of(to), sources[to.version], metric, mtu=ways.get(to, RouteOverride()).mtu)
         for to in (path.to for path in paths)
     }
 
 
-def _open_tunnel(kernel: Rtnetlink, found: Snapshot, layout: Layout, mtu: int) -> tuple[int, bool]:
+def _open_tunnel(
+    kernel: Rtnetlink, found: KernelSnapshot, layout: NetworkLayout, mtu: int
+) -> tuple[int, bool]:
     """Returns the number of the tunnel's device, and whether it was as it should be."""
-    name = layout.names.tunnel
+    name = layout.names.tunnel_device
     primary = layout.families[0]
     # The alias says from which address the device sends, which cannot be changed.
-    alias = f"orchestra {layout.address} {primary.own}"
+    alias = f"orchestra {layout.address} {primary.node_cidr}"
     mac = mac_of(primary.gateway)
     link = found.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
         # slirp4netns would open a socket for each source port.
-        source = netns.node.tunnel_source
-        vni = tunnel_id(primary.own)
+        source = netns.pod_network.tunnel_source
+        vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(name, mac, vni, source or layout.address, VXLAN_PORT, one_flow=source is not None)
         link = kernel.link(name)
-        kernel.set_alias(link.number, alias)
+        kernel.set_alias(link.ifindex, alias)
     elif found.is_whole(link, layout) and (link.mtu, link.mac) == (mtu, mac):
-        return link.number, True
+        return link.ifindex, True
     # This comes first because it may fail: another program may have the port. What follows causes
     # notifications, and so the next attempt.
-    kernel.set_up(link.number, mtu=mtu, mac=mac if link.mac != mac else b"")
-    devices.prepare_link(name, layout)
+    kernel.set_up(link.ifindex, mtu=mtu, mac=mac if link.mac != mac else b"")
+    devices.set_ipv6_sysctls(name, layout)
     # With several nodes on this machine, the way back may be another one's tunnel.
-    devices.set_setting(f"ipv4/conf/{name}/rp_filter", 2)
+    devices.set_sysctl(f"ipv4/conf/{name}/rp_filter", 2)
     for family in layout.families:
-        kernel.add_address(link.number, family.gateway)
-    return link.number, False
+        kernel.add_address(link.ifindex, family.gateway)
+    return link.ifindex, False
 
 
-def _can_reach(layout: Layout, address: Ip) -> bool:
+def _can_reach(layout: NetworkLayout, address: Ip) -> bool:
     return address.version == layout.address.version and not layout.address.is_loopback
 
 
@@ -260,17 +275,17 @@ def address_of(node: wire.NodeNetwork) -> Ip | None:
     return _address(node.address)
 
 
-# The cache of `parsed` is too small for the nodes of a large cluster, all of which each sync reads.
-_address: Final = lru_cache(maxsize=16_384)(parsed)
+# The cache of `parse_ip` is too small for the nodes of a large cluster, all of which each sync reads.
+_address: Final = lru_cache(maxsize=16_384)(parse_ip)
 
 
 @lru_cache(maxsize=16_384)
-def _range(text: str) -> Range:
+def _range(text: str) -> IpNetwork:
     """Parses a range once, so that all who keep it share one object."""
     return ip_network(text, strict=False)
 
 
-def _ranges_of(node: wire.NodeNetwork, layout: Layout) -> list[Range]:
+def _ranges_of(node: wire.NodeNetwork, layout: NetworkLayout) -> list[IpNetwork]:
     """Returns those ranges of a node that lie within the cluster's pod range.
 
     The others are ignored, so that a Node that somebody has edited cannot divert other traffic.
@@ -279,23 +294,23 @@ def _ranges_of(node: wire.NodeNetwork, layout: Layout) -> list[Range]:
         each
         for each in map(_range, node.pod_cidrs)
         for family in layout.families
-        if each.network_address in family.pods
-        and family.pods.prefixlen <= each.prefixlen < each.max_prefixlen
+        if each.network_address in family.cluster_cidr
+        and family.cluster_cidr.prefixlen <= each.prefixlen < each.max_prefixlen
     ]
 
 
-def _cluster_routes(layout: Layout, gateway: int, serves_host: bool) -> set[Route]:
-    metric = layout.names.metric
+def _cluster_routes(layout: NetworkLayout, gateway: int, serves_host: bool) -> set[Route]:
+    metric = layout.names.route_metric
     found = set()
     for family in layout.families:
         # No error goes back for a pod that has ended, so that its client's next SYN draws another endpoint.
-        found.add(Route(family.pods, metric=metric, kind=BLACKHOLE))
+        found.add(Route(family.cluster_cidr, metric=metric, kind=BLACKHOLE))
         for each in (1, metric) if serves_host else (metric,):
-            found.update(Route(to, gateway, None, family.gateway, each) for to in family.services)
+            found.update(Route(to, gateway, None, family.gateway, each) for to in family.service_cidrs)
     return found
 
 
-def _uplink_mtu(layout: Layout, links: dict[int, Link], routes: list[Route]) -> int:
+def _uplink_mtu(layout: NetworkLayout, links: dict[int, Link], routes: list[Route]) -> int:
     """Returns the MTU of the device that has the node's address.
 
     For a node on loopback, it is the MTU of the device with the default route.
@@ -313,7 +328,7 @@ def _replace_routes(
         # IPv6 lists a blackhole with the loopback device.
         route._replace(link=0) if route.kind == BLACKHOLE else route
         for route in present
-        if route.protocol == OUR_PROTOCOL and (route.metric == metric or route.link == gateway)
+        if route.protocol == ORCHESTRA_PROTOCOL and (route.metric == metric or route.link == gateway)
     }
     for route in wanted - ours:
         kernel.set_route(route)

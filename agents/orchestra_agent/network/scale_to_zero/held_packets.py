@@ -6,15 +6,15 @@ from typing import Final, NamedTuple
 from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
-from orchestra_agent.network.services.catalog import Key
-from orchestra_agent.network.services.frontends import PROTOCOLS, Frontend
+from orchestra_agent.network.services.catalog import ServiceKey
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend
 
 # The limits for one Service, and for the node.
 SERVICE_PACKETS_MAX = 1024
 PACKETS_MAX = 4096
 SERVICE_BYTES_MAX = 1 << 20
 BYTES_MAX = 4 << 20
-_UDP: Final = PROTOCOLS["UDP"]
+_UDP: Final = PROTOCOL_NUMBERS["UDP"]
 
 
 class Packet(NamedTuple):
@@ -22,7 +22,7 @@ class Packet(NamedTuple):
 
     # The kernel's name for it.
     number: int
-    frontend: Frontend
+    frontend: NatFrontend
     source: Ip
     source_port: int
     size: int
@@ -42,17 +42,17 @@ class WaitingRoom:
     """Decides which packets may wait. The caller gives a verdict on each packet that a method returns."""
 
     def __init__(self) -> None:
-        self._lines: dict[Key, _Line] = {}
+        self._lines: dict[ServiceKey, _Line] = {}
         self._count = self._size = 0
 
-    def __contains__(self, service: Key) -> bool:
+    def __contains__(self, service: ServiceKey) -> bool:
         return service in self._lines
 
-    def services(self) -> list[Key]:
+    def services(self) -> list[ServiceKey]:
         """Returns the Services for which packets wait."""
         return list(self._lines)
 
-    def add(self, service: Key, packet: Packet, now: float) -> list[Packet]:
+    def add(self, service: ServiceKey, packet: Packet, now: float) -> list[Packet]:
         """Lets a packet wait if there is room. Returns the packets to drop, which may include this one.
 
         A repeated SYN replaces the earlier one, which the kernel may have dropped meanwhile.
@@ -77,11 +77,11 @@ class WaitingRoom:
         self._count = self._count + count
         return [] if earlier is None else [earlier]
 
-    def frontends(self, service: Key) -> set[Frontend]:
+    def frontends(self, service: ServiceKey) -> set[NatFrontend]:
         """Returns the frontends of a Service at which packets wait."""
         return {packet.frontend for packet, _ in self._lines[service].packets.values()}
 
-    def take(self, service: Key, frontends: set[Frontend]) -> list[Packet]:
+    def take(self, service: ServiceKey, frontends: set[NatFrontend]) -> list[Packet]:
         """Removes and returns the packets to some frontends of a Service, oldest first."""
         waiting = self._lines[service].packets.items()
         return self._remove(service, [name for name, (each, _) in waiting if each.frontend in frontends])
@@ -94,7 +94,7 @@ class WaitingRoom:
             for packet in self._remove(service, [name for name, (_, at) in line.packets.items() if at <= now])
         ]
 
-    def _remove(self, service: Key, names: list[object]) -> list[Packet]:
+    def _remove(self, service: ServiceKey, names: list[object]) -> list[Packet]:
         line = self._lines[service]
         found = [line.packets.pop(name)[0] for name in names]
         size = sum(each.size for each in found)

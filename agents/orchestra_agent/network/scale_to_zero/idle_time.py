@@ -9,12 +9,12 @@ import struct
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.linux.netlink import NETFILTER, Netlink, attributes
+from orchestra.linux.netlink import NETFILTER, Netlink, decode_attributes
 from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack, nftables
 from orchestra_agent.network.netfilter.sleep_rules import USED_SECONDS, USED_SET
-from orchestra_agent.network.services.frontends import Frontend
+from orchestra_agent.network.services.frontends import NatFrontend
 
 _KEY = _DATA = 1
 _EXPIRATION: Final = 5
@@ -25,12 +25,12 @@ _BUSY_MS: Final = 100
 class Watched(NamedTuple):
     """What the kernel knows a Service by."""
 
-    frontends: Collection[Frontend]
+    frontends: Collection[NatFrontend]
     # The addresses of its endpoints, ready or not. A tracked connection to another one is stale.
     servers: Collection[str]
 
 
-@netns.of_node
+@netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, Watched]) -> dict[str, int]:
     """Returns for how long each Service has had no connection."""
     families = {family_of(each.ip) for watched in services.values() for each in watched.frontends}
@@ -48,9 +48,9 @@ def _since_last_use(
 ) -> dict[str, int]:
     ages = {}
     for family in families:
-        for element in nftables.elements(kernel, family, table, USED_SET):
+        for element in nftables.dump_set_elements(kernel, family, table, USED_SET):
             left_ms = int.from_bytes(element.get(_EXPIRATION, b""), "big")
-            ages[attributes(element[_KEY])[_DATA]] = max(0, USED_SECONDS * 1000 - left_ms)
+            ages[decode_attributes(element[_KEY])[_DATA]] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
         # A missing element is about to be written.
         name: min(ages.get(_key(each), 0) for each in watched.frontends)
@@ -58,7 +58,7 @@ def _since_last_use(
     }
 
 
-def _key(frontend: Frontend) -> bytes:
+def _key(frontend: NatFrontend) -> bytes:
     return frontend.ip.packed + struct.pack("!B3xH2x", frontend.protocol, frontend.port)
 
 
@@ -71,10 +71,12 @@ def _connected(kernel: Netlink, family: int, services: Mapping[str, Watched]) ->
         if each.protocol == socket.IPPROTO_TCP and family_of(each.ip) == family
     }
     found = set()
-    for entry in conntrack.translated_tcp(kernel, family, {port for _, port in names}) if names else ():
-        name = names.get(conntrack.asked_of(entry))
+    for entry in (
+        conntrack.dump_dnat_tcp_entries(kernel, family, {port for _, port in names}) if names else ()
+    ):
+        name = names.get(conntrack.original_destination_of(entry))
         if name is None or name in found or not conntrack.is_open(entry):
             continue
-        if conntrack.flow_of(entry).server.host in services[name].servers:
+        if conntrack.decode_entry(entry).reply_source.host in services[name].servers:
             found.add(name)
             yield name

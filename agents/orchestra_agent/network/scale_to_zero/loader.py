@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
@@ -38,8 +38,8 @@ class SleepSwitch:
     def hold_in(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
         """Gives the kernel's rules a Holder, before they get their first Service that wakes."""
 
-        def changed(key: Key) -> None:
-            if kernel.holder is None and self._catalog.wakes(key):
+        def changed(key: ServiceKey) -> None:
+            if kernel.holder is None and self._catalog.scales_to_zero(key):
                 from orchestra_agent.network.scale_to_zero.packet_holder import Holder
 
                 kernel.holder = Holder(self.sleepers, self._catalog, kernel, record)
@@ -68,6 +68,6 @@ class SleepSwitch:
         else:
             self._outbox.report_idle(query.id, dict.fromkeys(query.services, 0))
 
-    def _changed(self, key: Key) -> None:
-        if not self._is_on.is_set() and self._catalog.wakes(key):
+    def _changed(self, key: ServiceKey) -> None:
+        if not self._is_on.is_set() and self._catalog.scales_to_zero(key):
             _ = self.sleepers

@@ -18,8 +18,8 @@ from orchestra_agent.network.scale_to_zero.held_packets import Packet, WaitingRo
 from orchestra_agent.network.scale_to_zero.listening import until_listening
 from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue, Verdict, open_queue
 from orchestra_agent.network.scale_to_zero.waker import REPEAT_S, Sleepers
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
-from orchestra_agent.network.services.frontends import PROTOCOLS, Frontend, Rank
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend, Rank
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.sleepers")
@@ -53,7 +53,7 @@ class Holder:
         self._attached: tuple[PacketQueue, Ruleset] | None = None
         self._timer: asyncio.TimerHandle | None = None
         # The tasks that wait until an endpoint of a frontend listens.
-        self._trying: dict[Frontend, asyncio.Task[None]] = {}
+        self._trying: dict[NatFrontend, asyncio.Task[None]] = {}
         # Whether the kernel has refused to hold packets. The node then keeps all Services awake.
         self._is_unable = False
         sleepers.add_source(self.idle_ms)
@@ -96,12 +96,12 @@ class Holder:
         rules = self._attached[1]
         for service in self._room.services():
             for frontend in self._room.frontends(service) - self._trying.keys():
-                if frontend.protocol == PROTOCOLS["TCP"] and _endpoints(frontend, rules):
+                if frontend.protocol == PROTOCOL_NUMBERS["TCP"] and _endpoints(frontend, rules):
                     self._trying[frontend] = asyncio.create_task(self._try(service, frontend, rules))
                 else:
                     self._let_go(service, frontend)
 
-    async def _try(self, service: Key, frontend: Frontend, rules: Ruleset) -> None:
+    async def _try(self, service: ServiceKey, frontend: NatFrontend, rules: Ruleset) -> None:
         """Releases packets when a pod listens. After a refusal, their clients would pause for a second."""
         await until_listening(
             lambda: _endpoints(frontend, rules) if service in self._room else (), connect_s=_CONNECT_S
@@ -109,10 +109,10 @@ class Holder:
         del self._trying[frontend]
         self._let_go(service, frontend)
 
-    def _let_go(self, service: Key, frontend: Frontend) -> None:
+    def _let_go(self, service: ServiceKey, frontend: NatFrontend) -> None:
         if self._attached is not None and service in self._room:
             queue, rules = self._attached
-            for packet in () if rules.holds(frontend) else self._room.take(service, {frontend}):
+            for packet in () if rules.holds_connections(frontend) else self._room.take(service, {frontend}):
                 queue.decide(packet.number, _onward(packet, rules))
 
     def _read(self) -> None:
@@ -131,7 +131,7 @@ class Holder:
             if self._attached is not None:
                 self._attached[0].decide(packet.number, Verdict.DROP)
 
-    def _wake(self, service: Key) -> None:
+    def _wake(self, service: ServiceKey) -> None:
         self._sleepers.wake("/".join(service))
 
     def _schedule(self) -> None:
@@ -141,7 +141,7 @@ class Holder:
     def _tick(self) -> None:
         self._timer = None
         if self._is_unable:
-            wanted = [each for each in self._catalog.service_keys() if self._catalog.sleeps(each)]
+            wanted = [each for each in self._catalog.service_keys() if self._catalog.is_asleep(each)]
         else:
             self._drop(self._room.expire(self._loop.time()))
             # A packet may have entered the queue while the rules were changing.
@@ -155,7 +155,7 @@ class Holder:
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how long the kernel has carried no connection to each Service. Raises: OSError."""
         # The leader may have just withdrawn endpoints, and asks whether a connection has slipped in before.
-        await self._kernel.settled()
+        await self._kernel.wait_for_syncs()
         if not self._kernel.has_layout:
             return {}
         if self._attached is None or not self._kernel.is_current:
@@ -172,9 +172,9 @@ class Holder:
         return await asyncio.to_thread(idle_time.idle_ms, rules.layout.names.table, watched) | held
 
 
-def _endpoints(frontend: Frontend, rules: Ruleset) -> list[tuple[str, int]]:
+def _endpoints(frontend: NatFrontend, rules: Ruleset) -> list[tuple[str, int]]:
     target = rules.target(frontend)
-    return [(each.host, each.port) for each in target.endpoints] if target and target.wakes else []
+    return [(each.host, each.port) for each in target.endpoints] if target and target.scales_to_zero else []
 
 
 def _onward(packet: Packet, rules: Ruleset) -> Verdict:
@@ -185,7 +185,7 @@ def _onward(packet: Packet, rules: Ruleset) -> Verdict:
     """
     outside = rules.target(packet.frontend._replace(from_outside=True))
     family = rules.layout.family(packet.source.version)
-    is_outside = packet.is_forwarded and family is not None and packet.source not in family.pods
+    is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
     inside = rules.target(packet.frontend)
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
     return Verdict.PASS if is_outside and has_moved and inside and inside.endpoints else Verdict.REPEAT

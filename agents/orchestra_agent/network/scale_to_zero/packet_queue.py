@@ -15,15 +15,15 @@ from enum import IntEnum
 from ipaddress import ip_address
 from typing import Final
 
-from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, attribute, attributes
+from orchestra.linux.netlink import NESTED, NETFILTER, Netlink, decode_attributes, encode_attribute
 from orchestra.linux.rtnetlink import family_of
-from orchestra_agent.network.addressing.layout import Layout
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.network.netfilter.base_rules import keyword
+from orchestra_agent.network.netfilter.base_rules import family_keyword
 from orchestra_agent.network.netfilter.sleep_rules import QUEUE_CHAIN
 from orchestra_agent.network.scale_to_zero.held_packets import PACKETS_MAX, Packet
-from orchestra_agent.network.services.frontends import Frontend
+from orchestra_agent.network.services.frontends import NatFrontend
 
 _PACKET, _VERDICT, _CONFIG = (3 << 8 | each for each in range(3))
 _COMMAND = 1
@@ -64,27 +64,27 @@ class Verdict(IntEnum):
 class PacketQueue(Netlink):
     """One queue, in the network namespace of the thread that made it."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: NetworkLayout) -> None:
         super().__init__(NETFILTER)
         try:
-            self._bind(_FIRST_NUMBER + layout.names.metric % _NUMBERS)
-            self.listen(_BUFFER_BYTES)
+            self._bind(_FIRST_NUMBER + layout.names.route_metric % _NUMBERS)
+            self.start_receiving(_BUFFER_BYTES)
         except OSError:
             self.close()
             raise
 
     def _bind(self, first: int) -> None:
         settings = (
-            attribute(_COMMAND, struct.pack("!BxH", _BIND, 0))
-            + attribute(_PARAMETERS, struct.pack("!IB", _COPIED_BYTES, _COPY_PACKET))
+            encode_attribute(_COMMAND, struct.pack("!BxH", _BIND, 0))
+            + encode_attribute(_PARAMETERS, struct.pack("!IB", _COPIED_BYTES, _COPY_PACKET))
             # The room above the agent's own limit lets it hear of a connection to another Service.
-            + attribute(_LENGTH, struct.pack("!I", 2 * PACKETS_MAX))
-            + b"".join(attribute(kind, struct.pack("!I", _KEEP_LARGE)) for kind in (_MASK, _FLAGS))
+            + encode_attribute(_LENGTH, struct.pack("!I", 2 * PACKETS_MAX))
+            + b"".join(encode_attribute(kind, struct.pack("!I", _KEEP_LARGE)) for kind in (_MASK, _FLAGS))
         )
         for number in range(first, first + _ATTEMPTS):
             self.number, self._head = number, struct.pack("!BxH", socket.AF_UNSPEC, number)
             try:
-                self.ask(_CONFIG, self._head + settings)
+                self.request(_CONFIG, self._head + settings)
             except PermissionError:
                 # Another socket has this queue.
                 continue
@@ -93,10 +93,10 @@ class PacketQueue(Netlink):
 
     def packets(self, limit: int) -> Iterator[Packet]:
         """Yields at most `limit` packets that have arrived. It drops those that have no ports."""
-        for kind, body in self.arrived(limit):
+        for kind, body in self.receive_pending(limit):
             # The others are errors about packets that the kernel has dropped already.
             if kind == _PACKET:
-                parts = attributes(body, len(self._head))
+                parts = decode_attributes(body, len(self._head))
                 number, hook = struct.unpack_from("!I2xB", parts[_PACKET_HEADER])
                 start = parts.get(_PAYLOAD, b"")
                 size = int.from_bytes(parts.get(_WHOLE_SIZE, b""), "big") or len(start)
@@ -107,7 +107,9 @@ class PacketQueue(Netlink):
 
     def decide(self, number: int, verdict: Verdict) -> None:
         """Gives a verdict. The packet has taken its way when this returns."""
-        self.tell(_VERDICT, self._head + attribute(_VERDICT_HEADER, struct.pack("!II", verdict, number)))
+        self.send(
+            _VERDICT, self._head + encode_attribute(_VERDICT_HEADER, struct.pack("!II", verdict, number))
+        )
 
 
 def _decode(number: int, start: bytes, size: int, *, is_forwarded: bool) -> Packet:
@@ -124,26 +126,26 @@ def _decode(number: int, start: bytes, size: int, *, is_forwarded: bool) -> Pack
         while protocol in _EXTENSION_HEADERS:
             protocol, at = start[at], at + 8 + start[at + 1] * 8
     source_port, port = struct.unpack_from("!HH", start, at)
-    frontend = Frontend(ip_address(destination), protocol, port)
+    frontend = NatFrontend(ip_address(destination), protocol, port)
     return Packet(number, frontend, ip_address(source), source_port, size, is_forwarded)
 
 
-@netns.of_node
-def open_queue(layout: Layout) -> PacketQueue:
+@netns.in_pod_network
+def open_queue(layout: NetworkLayout) -> PacketQueue:
     """Makes a queue, and leads the packets for sleeping Services in the node's tables to it."""
     queue = PacketQueue(layout)
     table = layout.names.table
     try:
         try:
             nftables.commit(
-                f"add rule {keyword(each.version)} {table} {QUEUE_CHAIN} queue num {queue.number}"
+                f"add rule {family_keyword(each.version)} {table} {QUEUE_CHAIN} queue num {queue.number}"
                 for each in layout.families
             )
         except OSError:
             # A kernel without CONFIG_NFT_QUEUE may have iptables' target, for which nft has no syntax.
             rules = [_target_rule(family_of(each.gateway), table, queue.number) for each in layout.families]
             with Netlink(NETFILTER) as kernel:
-                nftables.transact(kernel, [(_NEW_RULE, _APPEND, each) for each in rules])
+                nftables.commit_requests(kernel, [(_NEW_RULE, _APPEND, each) for each in rules])
     except OSError:
         queue.close()
         raise
@@ -152,8 +154,10 @@ def open_queue(layout: Layout) -> PacketQueue:
 
 def _target_rule(family: int, table: str, number: int) -> bytes:
     """Encodes a rule whose one expression is the target NFQUEUE, in its revision 3."""
-    target = attribute(1, "NFQUEUE") + attribute(2, struct.pack("!I", 3))
-    target += attribute(3, struct.pack("=HHH2x", number, 1, 0))
-    expression = attribute(1 | NESTED, attribute(1, "target") + attribute(2 | NESTED, target))
-    place = bytes((family, 0, 0, 0)) + attribute(1, table) + attribute(2, QUEUE_CHAIN)
-    return place + attribute(4 | NESTED, expression)
+    target = encode_attribute(1, "NFQUEUE") + encode_attribute(2, struct.pack("!I", 3))
+    target += encode_attribute(3, struct.pack("=HHH2x", number, 1, 0))
+    expression = encode_attribute(
+        1 | NESTED, encode_attribute(1, "target") + encode_attribute(2 | NESTED, target)
+    )
+    place = bytes((family, 0, 0, 0)) + encode_attribute(1, table) + encode_attribute(2, QUEUE_CHAIN)
+    return place + encode_attribute(4 | NESTED, expression)

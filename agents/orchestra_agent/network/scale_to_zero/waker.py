@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.outbox import Outbox
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.sleepers")
 
@@ -93,11 +93,11 @@ class Sleepers:
     def _is_held(self, service: str) -> bool:
         return service in self._woken and self._now() - self._unused_since[service] < _HELD_S
 
-    def _changed(self, key: Key) -> None:
+    def _changed(self, key: ServiceKey) -> None:
         service = "/".join(key)
-        if self._catalog.wakes(key):
+        if self._catalog.scales_to_zero(key):
             self._unused_since.setdefault(service, self._now())
         else:
             self._unused_since.pop(service, None)
-        if not self._catalog.sleeps(key):
+        if not self._catalog.is_asleep(key):
             self._woken.pop(service, None)

@@ -8,7 +8,7 @@ from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, is_as
 from orchestra_agent.network.services.serialization import decode_services, encode_services
 
 # (namespace, name)
-Key = tuple[str, str]
+ServiceKey = tuple[str, str]
 
 
 class ServiceCatalog:
@@ -17,23 +17,23 @@ class ServiceCatalog:
     def __init__(self) -> None:
         self._services: dict[str, dict[str, core.Service]] = {}
         # The slices, by the key of their Service and then by their own name.
-        self._slices: dict[Key, dict[str, discovery.EndpointSlice]] = {}
-        self._service_of_slice: dict[Key, Key] = {}
-        self._subscribers: list[Callable[[Key], object]] = []
+        self._slices: dict[ServiceKey, dict[str, discovery.EndpointSlice]] = {}
+        self._service_of_slice: dict[ServiceKey, ServiceKey] = {}
+        self._subscribers: list[Callable[[ServiceKey], object]] = []
         # True while the objects come from this node's disk and no master has confirmed them.
         self.offline = False
 
-    def subscribe(self, changed: Callable[[Key], object]) -> None:
+    def subscribe(self, changed: Callable[[ServiceKey], object]) -> None:
         """Calls `changed` for each Service there is, and after each change of a Service or its slices."""
         self._subscribers.append(changed)
         for key in self.service_keys():
             changed(key)
 
-    def service_keys(self) -> list[Key]:
+    def service_keys(self) -> list[ServiceKey]:
         """Returns the namespace and name of every Service."""
         return [(namespace, name) for namespace, names in self._services.items() for name in names]
 
-    def service(self, key: Key) -> core.Service | None:
+    def service(self, key: ServiceKey) -> core.Service | None:
         """Returns a Service, or None if there is none with this key."""
         return self._services.get(key[0], {}).get(key[1])
 
@@ -41,15 +41,15 @@ class ServiceCatalog:
         """The Services of a namespace."""
         return self._services.get(namespace, {}).values()
 
-    def slices(self, key: Key) -> Collection[discovery.EndpointSlice]:
+    def slices(self, key: ServiceKey) -> Collection[discovery.EndpointSlice]:
         """The slices of a Service."""
         return self._slices.get(key, {}).values()
 
-    def wakes(self, key: Key) -> bool:
+    def scales_to_zero(self, key: ServiceKey) -> bool:
         """Whether a Service's pods may sleep, whether they run now or not."""
         return self.service(key) is not None and wakes(self.slices(key))
 
-    def sleeps(self, key: Key) -> bool:
+    def is_asleep(self, key: ServiceKey) -> bool:
         """Whether a Service wakes and has no ready endpoint on any node, so that connections are held."""
         return self.service(key) is not None and is_asleep(self.slices(key))
 
@@ -87,7 +87,7 @@ class ServiceCatalog:
                 del self._slices[key]
             self._tell(key)
 
-    def keep_only(self, services: Collection[Key], slices: Collection[Key]) -> None:
+    def keep_only(self, services: Collection[ServiceKey], slices: Collection[ServiceKey]) -> None:
         """Removes all objects but these, and ends `offline`. Call it once a master has sent a full list."""
         was_offline, self.offline = self.offline, False
         for key in self.service_keys():
@@ -116,6 +116,6 @@ class ServiceCatalog:
         for slice_ in slices:
             self.set_slice(slice_)
 
-    def _tell(self, key: Key) -> None:
+    def _tell(self, key: ServiceKey) -> None:
         for changed in self._subscribers:
             changed(key)

@@ -26,7 +26,7 @@ class Address:
     port: int
 
 
-class Place(NamedTuple):
+class ProxyPort(NamedTuple):
     """A port on which the proxy listens."""
 
     port: int
@@ -36,10 +36,10 @@ class Place(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class ProxyRoute:
     """One port of the proxy and its endpoints."""
 
-    place: Place
+    proxy_port: ProxyPort
     service: tuple[str, str]
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
@@ -48,22 +48,22 @@ class Route:
     listens: bool = True
 
 
-def is_left_to_others(service: core.Service) -> bool:
+def is_served_by_other_proxy(service: core.Service) -> bool:
     """Whether a label tells the nodes not to forward a Service's traffic. DNS still has its name."""
     return any(label in service.metadata.labels for label in _UNPROXIED_LABELS)
 
 
 def proxied_ports(service: core.Service) -> list[core.ServicePort]:
     """The ports that the proxy may serve: those whose protocol it speaks."""
-    if is_left_to_others(service):
+    if is_served_by_other_proxy(service):
         return []
     return [port for port in service.spec.ports if port.protocol in ("", "TCP", "UDP")]
 
 
-def node_ports(service: core.Service) -> list[tuple[Place, core.ServicePort]]:
+def node_ports(service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
     """The node ports of a Service that the proxy can serve."""
     ports = proxied_ports(service) if service.spec.type in _ROUTED else []
-    return [(Place(port.nodePort, port.protocol or "TCP"), port) for port in ports if port.nodePort]
+    return [(ProxyPort(port.nodePort, port.protocol or "TCP"), port) for port in ports if port.nodePort]
 
 
 def routes_of(
@@ -71,10 +71,10 @@ def routes_of(
     slices: Collection[discovery.EndpointSlice],
     node: str,
     *,
-    places: Iterable[tuple[Place, core.ServicePort]] | None = None,
+    places: Iterable[tuple[ProxyPort, core.ServicePort]] | None = None,
     zone: str = "",
     offline: bool = False,
-) -> list[Route]:
+) -> list[ProxyRoute]:
     """Returns a route for each of the places, which by default are the Service's node ports.
 
     `offline` is passed on to `endpoints_of`, which explains it.
@@ -88,7 +88,7 @@ def routes_of(
         if local and not addresses and wakes(slices):
             # A pod may wake on another node than the one that holds its client.
             addresses = endpoints_of(port, slices, node, zone=zone, offline=offline)
-        routes.append(Route(place, key, addresses, affinity_seconds(service)))
+        routes.append(ProxyRoute(place, key, addresses, affinity_seconds(service)))
     return routes
 
 
@@ -140,10 +140,10 @@ def endpoints_of(
 
 def is_asleep(slices: Collection[discovery.EndpointSlice]) -> bool:
     """Returns whether a Service wakes, and no node has an endpoint that takes new connections."""
-    return wakes(slices) and not has_endpoints(slices)
+    return wakes(slices) and not has_ready_endpoints(slices)
 
 
-def has_endpoints(slices: Iterable[discovery.EndpointSlice]) -> bool:
+def has_ready_endpoints(slices: Iterable[discovery.EndpointSlice]) -> bool:
     """Returns whether one of the slices has an endpoint that is ready and not terminating."""
     return any(
         is_ready(endpoint) and not endpoint.conditions.terminating

@@ -17,7 +17,7 @@ def port_event(node: str, port: int, why: str) -> RecordEvent:
     return RecordEvent("Normal", "NodePortServed", f"{where} leads to the service again", "")
 
 
-def covered_event(node: str, port: int, program: str) -> RecordEvent:
+def shadowed_port_event(node: str, port: int, program: str) -> RecordEvent:
     """Returns the warning that the kernel's rules for a node port take the clients of another program.
 
     `program` names that program, and is "" if it is not known.

@@ -10,7 +10,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Container, Iterable
 from typing import TYPE_CHECKING
 
-from orchestra_agent.network.services.endpoints import Address, Route
+from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 
 if TYPE_CHECKING:
     from orchestra_agent.network.scale_to_zero.held_connections import Gate
@@ -24,7 +24,7 @@ _CLIENTS_MAX = 10_000
 class Balancer:
     """The endpoints of one node port, and the open connections of each."""
 
-    def __init__(self, route: Route, rng: random.Random) -> None:
+    def __init__(self, route: ProxyRoute, rng: random.Random) -> None:
         self.route = route
         self._rng = rng
         self.active: dict[Address, int] = {}
@@ -45,7 +45,7 @@ class Balancer:
         self.clients = 0
         self.used_at = 0.0
 
-    def set_route(self, route: Route) -> None:
+    def set_route(self, route: ProxyRoute) -> None:
         """Changes the endpoints, also for connections that wait for one."""
         self.route = route
         self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))

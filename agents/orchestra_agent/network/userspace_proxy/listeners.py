@@ -12,7 +12,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.netstat import program_on_port
 from orchestra_agent.network.kernel.sockets import datagram_socket
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort
 from orchestra_agent.runtime.listening_sockets import BACKLOG, OwnSockets, SocketProvider
@@ -31,22 +31,22 @@ class NodePortListeners:
     def __init__(
         self,
         address: str,
-        accept: Callable[[Place], asyncio.Protocol],
-        on_port: Callable[[Place, str], None],
+        accept: Callable[[ProxyPort], asyncio.Protocol],
+        on_port: Callable[[ProxyPort, str], None],
         rng: random.Random,
-        receive: Callable[[Place, socket.socket], DatagramPort] | None = None,
+        receive: Callable[[ProxyPort, socket.socket], DatagramPort] | None = None,
     ) -> None:
         self._address = address
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
         self.sockets: SocketProvider = OwnSockets()
-        self._wanted: set[Place] = set()
-        self._servers: dict[Place, asyncio.Server | DatagramPort] = {}
+        self._wanted: set[ProxyPort] = set()
+        self._servers: dict[ProxyPort, asyncio.Server | DatagramPort] = {}
         # The places that the provider was last told to keep.
         self._kept: list[tuple[str, int]] | None = None
         # The ports that other programs have, each with the loop time of its last report.
-        self._reported: dict[Place, float] = {}
+        self._reported: dict[ProxyPort, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None
         self._retry_task: asyncio.Task[None] | None = None
@@ -59,7 +59,7 @@ class NodePortListeners:
         """The ports that are listened on."""
         return sorted(place.port for place in self._servers)
 
-    async def listen(self, ports: Collection[Place]) -> None:
+    async def listen(self, ports: Collection[ProxyPort]) -> None:
         """Listens on these ports and no others."""
         self._wanted = set(ports)
         await self._listen()
@@ -104,7 +104,7 @@ class NodePortListeners:
         elif not failed:
             self._backoff.reset()
 
-    async def _open(self, place: Place) -> asyncio.Server | DatagramPort:
+    async def _open(self, place: ProxyPort) -> asyncio.Server | DatagramPort:
         host = place.host or self._address
         if place.protocol == "UDP" and self._receive is not None:
             return self._receive(place, datagram_socket(host, place.port))
@@ -116,7 +116,7 @@ class NodePortListeners:
         self._retry = None
         self._retry_task = asyncio.get_running_loop().create_task(self._listen())
 
-    async def _report(self, place: Place, error: OSError) -> None:
+    async def _report(self, place: ProxyPort, error: OSError) -> None:
         now = asyncio.get_running_loop().time()
         if now - self._reported.get(place, -math.inf) < REPORT_AGAIN_S:
             return

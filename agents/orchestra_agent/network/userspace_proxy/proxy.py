@@ -13,8 +13,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from orchestra.pb import core
-from orchestra_agent.network.services.catalog import Key, ServiceCatalog
-from orchestra_agent.network.services.endpoints import Address, Place, Route, routes_of
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.endpoints import Address, ProxyPort, ProxyRoute, routes_of
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.connection import Connection
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, Flows, Send
@@ -45,12 +45,12 @@ class NodePortProxy:
         self.zone = ""
         self._rng = rng or random.Random()
         self.catalog = catalog or ServiceCatalog()
-        self._changed_services: set[Key] = set()
+        self._changed_services: set[ServiceKey] = set()
         self.catalog.subscribe(self._changed_services.add)
-        self._ports_of: dict[Key, set[Place]] = {}
+        self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
         # By the pod's uid, with the namespace "", which no Service has.
-        self._host_ports: dict[Key, list[Route]] = {}
-        self._balancers: dict[Place, Balancer] = {}
+        self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
+        self._balancers: dict[ProxyPort, Balancer] = {}
         self._places_changed = True
         self._syncing = asyncio.Lock()
         self._flows = Flows()
@@ -64,7 +64,7 @@ class NodePortProxy:
         # Called with a Service whose node port cannot be listened on, the port, and why; with "" once it can.
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
-        self._router: Callable[[Key], list[Route]] | None = None
+        self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
         self._sleepers: Callable[[], Sleepers] | None = None
 
     def wake_by(self, sleepers: "Callable[[], Sleepers]") -> None:
@@ -91,7 +91,7 @@ class NodePortProxy:
         self._serves = serves
         self._changed_services.update(self.catalog.service_keys())
 
-    def route_by(self, router: Callable[[Key], list[Route]] | None) -> None:
+    def route_by(self, router: Callable[[ServiceKey], list[ProxyRoute]] | None) -> None:
         """Takes each Service's routes from `router`, from the next `sync` on.
 
         Without a router the proxy serves only node ports.
@@ -99,15 +99,15 @@ class NodePortProxy:
         self._router = router
         self._changed_services.update(self.catalog.service_keys())
 
-    def set_host_ports(self, uid: str, ports: Mapping[Place, Address]) -> None:
+    def set_host_ports(self, uid: str, ports: Mapping[ProxyPort, Address]) -> None:
         """Serves a pod's hostPorts from the next `sync` on, in place of those that it had."""
         key = ("", uid)
         self._host_ports.pop(key, None)
         if ports:
-            self._host_ports[key] = [Route(place, key, frozenset([to])) for place, to in ports.items()]
+            self._host_ports[key] = [ProxyRoute(place, key, frozenset([to])) for place, to in ports.items()]
         self._changed_services.add(key)
 
-    def reroute(self, key: Key) -> None:
+    def reroute(self, key: ServiceKey) -> None:
         """Has the next `sync` compute a Service's routes again."""
         self._changed_services.add(key)
 
@@ -133,7 +133,7 @@ class NodePortProxy:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
-                    await self._listeners.listen([route.place for route in routes if route.listens])
+                    await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
                     raise
@@ -144,7 +144,7 @@ class NodePortProxy:
         waiting.add_done_callback(self._answers.discard)
         return waiting
 
-    def _routes(self, key: Key) -> list[Route]:
+    def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
         if not key[0]:
             return self._host_ports.get(key, [])
         if self._router is not None:
@@ -155,10 +155,10 @@ class NodePortProxy:
         slices = self.catalog.slices(key)
         return routes_of(service, slices, self._node, zone=self.zone, offline=self.catalog.offline)
 
-    def _set_routes(self, key: Key, routes: list[Route]) -> list[asyncio.Future[None]]:
+    def _set_routes(self, key: ServiceKey, routes: list[ProxyRoute]) -> list[asyncio.Future[None]]:
         """Changes a Service's ports. Returns the answers that removed endpoints still owe."""
         answers: list[asyncio.Future[None]] = []
-        wanted = {route.place: route for route in routes}
+        wanted = {route.proxy_port: route for route in routes}
         for place in self._ports_of.get(key, set()) - set(wanted):
             # Another Service may have the port by now.
             if place in self._balancers and self._balancers[place].route.service == key:
@@ -186,16 +186,16 @@ class NodePortProxy:
         self._set_gates(key)
         return answers
 
-    def _set_gates(self, key: Key) -> None:
-        wakes = self._sleepers is not None and self.catalog.wakes(key)
+    def _set_gates(self, key: ServiceKey) -> None:
+        wakes = self._sleepers is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
             balancer.may_be_asleep = wakes and self.catalog.offline
             if wakes:
-                self.sleeping.follow(balancer, sleeps=self.catalog.sleeps(key))
+                self.sleeping.follow(balancer, sleeps=self.catalog.is_asleep(key))
             elif balancer.gate is not None:
                 self.sleeping.forget(balancer)
 
-    def _balancers_of(self, key: Key) -> list[Balancer]:
+    def _balancers_of(self, key: ServiceKey) -> list[Balancer]:
         found = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
         return [each for each in found if each is not None and each.route.service == key]
 
@@ -203,17 +203,17 @@ class NodePortProxy:
         routes = (balancer.route for place, balancer in self._balancers.items() if place.protocol == "TCP")
         return {address for route in routes for address in route.addresses}
 
-    def _report_port(self, place: Place, why: str) -> None:
+    def _report_port(self, place: ProxyPort, why: str) -> None:
         balancer = self._balancers.get(place)
         if balancer is not None and (service := self.catalog.service(balancer.route.service)) is not None:
             self.on_port(service, place.port, why)
 
     # -- connections -----------------------------------------------------------------------------
 
-    def _accept(self, place: Place) -> asyncio.Protocol:
+    def _accept(self, place: ProxyPort) -> asyncio.Protocol:
         return Connection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
 
-    def _receive(self, place: Place, bound: socket.socket) -> DatagramPort:
+    def _receive(self, place: ProxyPort, bound: socket.socket) -> DatagramPort:
         return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
 
     def _hold_datagram(self, port: Balancer, size: int, send: Send) -> bool:
@@ -238,7 +238,7 @@ class NodePortProxy:
         """The number of connections that wait for an endpoint."""
         return sum(balancer.waiting for balancer in self._balancers.values())
 
-    def in_flight(self) -> dict[Place, dict[Address, int]]:
+    def in_flight(self) -> dict[ProxyPort, dict[Address, int]]:
         """Open connections and UDP flows by port and endpoint."""
         return {port: dict(balancer.active) for port, balancer in self._balancers.items()}
 

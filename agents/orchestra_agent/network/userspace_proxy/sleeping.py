@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from orchestra_agent.network.scale_to_zero.held_connections import Gate, HeldConnections
 from orchestra_agent.network.scale_to_zero.waker import REPEAT_S, Sleepers
-from orchestra_agent.network.services.catalog import Key
+from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send
 
@@ -46,7 +46,7 @@ class _Datagrams:
 class SleepingPorts:
     """Gives gates to the ports of Services that wake. `ports_of` returns the balancers of a Service."""
 
-    def __init__(self, sleepers: Sleepers, ports_of: Callable[[Key], Iterable[Balancer]]) -> None:
+    def __init__(self, sleepers: Sleepers, ports_of: Callable[[ServiceKey], Iterable[Balancer]]) -> None:
         self.room = HeldConnections(sleepers.wake)
         self._ports_of = ports_of
         self._now = asyncio.get_running_loop().time

@@ -70,9 +70,11 @@ class HandlerRunner:
                     await self._tcp(handler.tcpSocket)
                     return Outcome(passed=True)
                 check = self._grpc(handler.grpc, timeout_s)
-                if netns.node.hides(self.address_of("", intstr.of(handler.grpc.port))[0]):
+                if netns.pod_network.is_internal_address(
+                    self.address_of("", intstr.of(handler.grpc.port))[0]
+                ):
                     # A channel makes its own sockets, so it needs a loop in the pod network's namespace.
-                    return await asyncio.to_thread(netns.of_node(asyncio.run), check)
+                    return await asyncio.to_thread(netns.in_pod_network(asyncio.run), check)
                 return await check
         except TimeoutError:
             return _timed_out(handler.exec.command, timeout_s)

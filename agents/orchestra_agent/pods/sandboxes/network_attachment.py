@@ -10,10 +10,10 @@ from orchestra.objects.pods.isolation import why_own_network
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
-from orchestra_agent.network.addressing.ipam import NoFreeAddress, number_of
+from orchestra_agent.network.addressing.ipam import NoFreeAddress, pod_number_of
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.pod_network.connection_drain import wait_for_answers
-from orchestra_agent.network.pod_network.host_ports import NoFreePort, PortTaken
+from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
+from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
@@ -79,7 +79,7 @@ class Attachment:
     @property
     def has_cluster_ips(self) -> bool:
         """Whether the pod reaches cluster IPs and the node's DNS server."""
-        return self._links.layout is not None and (self.is_own or not netns.node.is_apart)
+        return self._links.layout is not None and (self.is_own or not netns.pod_network.is_rootless)
 
     async def choose(self) -> None:
         """Decides where a new pod of an ordinary user belongs.
@@ -88,7 +88,12 @@ class Attachment:
         """
         spec = self._pod.spec
         images = self._context.images
-        if not netns.node.is_apart or spec.hostNetwork or why_own_network(self._pod) or is_proxy(self._pod):
+        if (
+            not netns.pod_network.is_rootless
+            or spec.hostNetwork
+            or why_own_network(self._pod)
+            or is_proxy(self._pod)
+        ):
             return
         if images is not None and not self._context.settings.ignores_images:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
@@ -105,7 +110,7 @@ class Attachment:
         """Whether the pod runs with an address that is not in the node's range any more."""
         layout = self._links.layout
         runs = self.is_own and bool(self.ports) and self._state.stage is not Stage.CLOSED
-        return runs and (layout is None or not number_of(layout, self.addresses[0]))
+        return runs and (layout is None or not pod_number_of(layout, self.addresses[0]))
 
     async def reserve(self) -> events.PodFailed | None:
         """Reserves addresses and ports for a pod that starts.
@@ -130,11 +135,11 @@ class Attachment:
                 )
             else:
                 published = core.Container(ports=published_ports(self._pod))
-                await free_fixed_ports([published] * netns.node.is_apart, context.node.address)
+                await free_fixed_ports([published] * netns.pod_network.is_rootless, context.node.address)
                 self._held = await reserve_ports([published], context.ports, context.node.address)
-                self._state.addresses = self._links.pool.take(self._uid, layout)
+                self._state.addresses = self._links.pool.allocate(self._uid, layout)
                 self.ports = own_ports(self._pod, self.addresses[0])
-        except (PortTaken, NoFreePort) as error:
+        except (HostPortTaken, NoFreePort) as error:
             return events.PodFailed("NodePorts", f"Pod was rejected: {error}")
         except NoFreeAddress as error:
             return events.PodFailed("OutOfAddresses", f"Pod was rejected: {error}")
@@ -157,7 +162,7 @@ class Attachment:
 
     def _publish(self) -> list[core.ContainerPort]:
         if published := published_ports(self._pod):
-            self._links.publish(self._uid, self.addresses, published)
+            self._links.publish_host_ports(self._uid, self.addresses, published)
         return published
 
     async def connect(self) -> None:
@@ -165,7 +170,7 @@ class Attachment:
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
         await self._policies.enforce(self._uid, was_selected=self._state.was_selected)
         if self._publish():
-            await self._links.loopback.look()
+            await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:
                 raise OSError(f"hostPort: {self._links.rules.error}")
@@ -179,7 +184,7 @@ class Attachment:
             return make()
         namespace = await self._open_namespace()
         try:
-            return netns.call(namespace, make)
+            return netns.call_in(namespace, make)
         finally:
             os.close(namespace)
 
@@ -189,7 +194,7 @@ class Attachment:
         try:
             if ports is None or ports:
                 with await self.inside(lambda: Netlink(SOCK_DIAG)) as diagnostics:
-                    await wait_for_answers(diagnostics, ports)
+                    await wait_for_responses(diagnostics, ports)
         except (RuntimeFailure, OSError) as error:
             # The pod has ended meanwhile, or the kernel has no socket diagnostics.
             log.debug("cannot see a pod's connections", pod=self._pod.metadata.name, why=error)

@@ -4,8 +4,13 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from orchestra.pb import core
 from orchestra_agent.network.fallback.loopback_block import make_way
-from orchestra_agent.network.pod_network.host_ports import NoFreePort, PortEnding, PortReservations, PortTaken
-from orchestra_agent.network.services.endpoints import Place
+from orchestra_agent.network.pod_network.host_ports import (
+    HostPortTaken,
+    HostPortTerminating,
+    NoFreePort,
+    PortReservations,
+)
+from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.pod_model.spec.environment import HostPort, fixed_port
 
 Ports = Mapping[str, Sequence[HostPort]]
@@ -16,7 +21,7 @@ async def free_fixed_ports(containers: Iterable[core.Container], address: str) -
     for container in containers:
         for port in container.ports:
             if number := port.hostPort or fixed_port(container, port):
-                await make_way(Place(number, port.protocol or "TCP", port.hostIP or address))
+                await make_way(ProxyPort(number, port.protocol or "TCP", port.hostIP or address))
 
 
 async def reserve_ports(
@@ -34,8 +39,8 @@ async def reserve_ports(
     while True:
         try:
             return _reserve(containers, reservations, address, _previous(before or core.PodStatus()))
-        except PortEnding:
-            await reservations.wait_for_unclaim()
+        except HostPortTerminating:
+            await reservations.wait_for_host_port_removal()
 
 
 def _previous(status: core.PodStatus) -> dict[tuple[str, int, str], int]:
@@ -59,7 +64,7 @@ def _reserve(
             for port in container.ports:
                 protocol = port.protocol or "TCP"
                 if port.hostPort:
-                    reservations.claim(port.hostIP, port.hostPort, protocol)
+                    reservations.add_host_port(port.hostIP, port.hostPort, protocol)
                 wanted = fixed_port(container, port) or previous.get(
                     (container.name, port.containerPort, protocol), 0
                 )
@@ -69,7 +74,7 @@ def _reserve(
                         port.name, port.containerPort, number, protocol, port.hostIP, bool(port.hostPort)
                     )
                 )
-    except (PortTaken, NoFreePort, OSError):
+    except (HostPortTaken, NoFreePort, OSError):
         release_ports(found, reservations)
         raise
     return found
@@ -79,22 +84,22 @@ def reclaim_ports(ports: Ports, reservations: PortReservations) -> None:
     """Reserves the ports of a running pod that the previous agent started."""
     for port in (port for found in ports.values() for port in found):
         if port.fixed:
-            reservations.claim(port.host, port.host_port, port.protocol, running=True)
+            reservations.add_host_port(port.host, port.host_port, port.protocol, running=True)
         else:
-            reservations.hold(port.host_port)
+            reservations.try_reserve(port.host_port)
 
 
 def mark_claims_ending(ports: Ports, reservations: PortReservations) -> None:
     """Lets a new pod wait for the hostPorts of this one, which is ending."""
     for port in (port for found in ports.values() for port in found):
         if port.fixed:
-            reservations.mark_claim_ending(port.host, port.host_port, port.protocol)
+            reservations.mark_host_port_terminating(port.host, port.host_port, port.protocol)
 
 
 def release_ports(ports: Ports, reservations: PortReservations) -> None:
     """Releases the ports."""
     for port in (port for found in ports.values() for port in found):
         if port.fixed:
-            reservations.unclaim(port.host, port.host_port, port.protocol)
+            reservations.remove_host_port(port.host, port.host_port, port.protocol)
         else:
             reservations.release(port.host_port)

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.linux.netlink import DUMP, SOCK_DIAG, Netlink, attributes
+from orchestra.linux.netlink import DUMP, SOCK_DIAG, Netlink, decode_attributes
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
@@ -61,7 +61,7 @@ def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
     """
     for family in (socket.AF_INET, socket.AF_INET6):
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 0, 1 << _STATE_LISTEN)
-        for body in diagnostics.answers(_BY_FAMILY, request, DUMP):
+        for body in diagnostics.iter_replies(_BY_FAMILY, request, DUMP):
             port = int.from_bytes(body[_PORT], "big")
             if family == socket.AF_INET:
                 yield str(IPv4Address(body[_IPV4_ADDRESS])), port
@@ -69,6 +69,6 @@ def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
             address = IPv6Address(body[_IPV6_ADDRESS])
             yield str(address.ipv4_mapped or address), port
             if address.is_unspecified and not any(
-                attributes(body, _MESSAGE_BYTES).get(_ATTRIBUTE_V6_ONLY, b"")
+                decode_attributes(body, _MESSAGE_BYTES).get(_ATTRIBUTE_V6_ONLY, b"")
             ):
                 yield "0.0.0.0", port

@@ -2,17 +2,17 @@
 
 from ipaddress import ip_address, ip_network
 
-from orchestra_agent.network.addressing.layout import Family, Layout, Names
+from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import Frontend, Rank, Target
+from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, Rank
 
-LAYOUT = Layout(
-    Names(4711),
+LAYOUT = NetworkLayout(
+    KernelNames(4711),
     "n1",
     ip_address("192.168.7.1"),
     (
-        Family(ip_network("10.244.1.0/24"), ip_network("10.244.0.0/16"), (ip_network("10.96.0.0/16"),)),
-        Family(ip_network("fd01:0:0:1::/64"), ip_network("fd01::/56"), (ip_network("fd02::/112"),)),
+        FamilyRanges(ip_network("10.244.1.0/24"), ip_network("10.244.0.0/16"), (ip_network("10.96.0.0/16"),)),
+        FamilyRanges(ip_network("fd01:0:0:1::/64"), ip_network("fd01::/56"), (ip_network("fd02::/112"),)),
     ),
 )
 
@@ -24,10 +24,12 @@ def random_targets(chance):
         family, protocol = LAYOUT.family(ip.version), chance.choice((6, 17, 132))
         for from_outside in chance.choice(((False,), (False, True))):
             numbers = chance.sample(range(2, 9), chance.randint(0, 5))
-            found[Frontend(ip, protocol, 80, from_outside)] = Target(
+            found[NatFrontend(ip, protocol, 80, from_outside)] = NatTarget(
                 chance.choice((Rank.CLUSTER_IP, Rank.LOAD_BALANCER, Rank.EXTERNAL_IP)),
-                tuple(Address(str(family.own[number]), 8080) for number in numbers),
+                tuple(Address(str(family.node_cidr[number]), 8080) for number in numbers),
                 chance.choice((0, 0, 5, 86400)),
-                chance.choice((None, None, (), (family.pods, family.own, *family.services))),
+                chance.choice(
+                    (None, None, (), (family.cluster_cidr, family.node_cidr, *family.service_cidrs))
+                ),
             )
     return found

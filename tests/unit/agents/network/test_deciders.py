@@ -19,21 +19,21 @@ from orchestra_agent.network.load_balancer.candidates import announced_addresses
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.load_balancer.node_health import health_page
 from orchestra_agent.network.netfilter import iptables
-from orchestra_agent.network.netfilter.ruleset import Ruleset, in_places
-from orchestra_agent.network.prerequisites import overlap_with
+from orchestra_agent.network.netfilter.ruleset import Ruleset, keep_positions
+from orchestra_agent.network.prerequisites import find_overlap
 from orchestra_agent.network.services.endpoints import Address, routes_of
 from orchestra_agent.network.services.frontends import (
-    Frontend,
+    NatFrontend,
+    NatTarget,
     Rank,
-    Target,
     dns_frontends,
     frontends_of,
-    serves_node_ports,
+    kernel_serves_node_ports,
 )
 from orchestra_agent.pod_model.spec.container_ports import own_ports, published_ports
 from tests.unit.agents.network.samples import LAYOUT, random_targets
 
-WEB = Frontend(ip_address("10.96.0.9"), 6, 80)
+WEB = NatFrontend(ip_address("10.96.0.9"), 6, 80)
 
 
 def service(name="web", **spec):
@@ -50,34 +50,34 @@ def test_addresses_are_given_in_turn_and_never_twice():
     pool = AddressPool()
     pool.reserve("old", ["10.244.1.3"])
     pool.reserve("twin", ["10.244.1.3"])
-    assert pool.take("a", LAYOUT) == ("10.244.1.4", "fd01:0:0:1::4")
+    assert pool.allocate("a", LAYOUT) == ("10.244.1.4", "fd01:0:0:1::4")
     pool.release("a", 0)
-    assert [pool.take(uid, LAYOUT)[0] for uid in ("twin", "old")] == ["10.244.1.5", "10.244.1.3"]
-    assert len({pool.take(str(uid), LAYOUT) for uid in range(251)}) == 251
+    assert [pool.allocate(uid, LAYOUT)[0] for uid in ("twin", "old")] == ["10.244.1.5", "10.244.1.3"]
+    assert len({pool.allocate(str(uid), LAYOUT) for uid in range(251)}) == 251
     with pytest.raises(NoFreeAddress, match=r"10\.244\.1\.0/24 is in use"):
-        pool.take("late", LAYOUT)
+        pool.allocate("late", LAYOUT)
     pool.keep_only({"old"})
-    assert len(pool.free(LAYOUT)) == 252
+    assert len(pool.free_numbers(LAYOUT)) == 252
 
 
 def test_the_address_that_has_been_free_longest_goes_first_and_none_is_used_at_once():
     pool = AddressPool()
-    given = [pool.take(str(uid), LAYOUT)[0] for uid in range(253)]
+    given = [pool.allocate(str(uid), LAYOUT)[0] for uid in range(253)]
     pool.release("9", 100)
     pool.release("0", 101)
-    assert [pool.take(uid, LAYOUT)[0] for uid in "ab"] == [given[9], given[0]]
-    assert [pool.rests_until(given[at]) > 102.5 for at in (0, 5, 9)] == [True, False, False]
+    assert [pool.allocate(uid, LAYOUT)[0] for uid in "ab"] == [given[9], given[0]]
+    assert [pool.reusable_at(given[at]) > 102.5 for at in (0, 5, 9)] == [True, False, False]
 
 
 def test_an_address_of_a_former_range_is_replaced():
     pool = AddressPool()
     pool.reserve("old", ["10.244.9.3"])
-    assert pool.take("old", LAYOUT)[0] == "10.244.1.2"
+    assert pool.allocate("old", LAYOUT)[0] == "10.244.1.2"
 
 
 @given(st.lists(st.integers(0, 20), unique=True), st.lists(st.integers(0, 20), unique=True))
 def test_no_more_endpoints_move_than_come_and_go(before, wanted):
-    after = in_places(before, wanted)
+    after = keep_positions(before, wanted)
     assert sorted(after) == sorted(wanted)
     assert sum(old != new for old, new in zip(before, after, strict=False)) <= len(set(before) - set(wanted))
 
@@ -86,8 +86,8 @@ def test_the_change_of_one_endpoint_does_not_touch_the_others():
     rules, hosts = Ruleset(LAYOUT, "epoch"), [f"10.244.2.{at}" for at in range(2, 200)]
 
     def elements(*hosts):
-        rules.claim(("default", "web"), frontends_of(service(), slices(*hosts), LAYOUT))
-        return [each.partition("{ ")[2] for each in rules.take().commands if " element " in each]
+        rules.set_frontends(("default", "web"), frontends_of(service(), slices(*hosts), LAYOUT))
+        return [each.partition("{ ")[2] for each in rules.take_transaction().commands if " element " in each]
 
     elements(*hosts)
     assert elements(*hosts) == []
@@ -100,10 +100,11 @@ def test_the_change_of_one_endpoint_does_not_touch_the_others():
 def test_no_key_has_a_part_without_a_fixed_size(chance):
     """nft 1.0.2, which Ubuntu 22.04 has, refuses these: "can not use variable sized data types"."""
     rules = Ruleset(LAYOUT, "epoch")
-    rules.claim(("default", "web"), random_targets(chance))
+    rules.set_frontends(("default", "web"), random_targets(chance))
     unsized = r"(numgen|jhash|symhash|@[lnt][lh],)"
     assert not re.findall(
-        rf"\. {unsized}.*|{unsized}\S*( \w+ mod \d+( offset \d+)?)? \. .*", "\n".join(rules.take().commands)
+        rf"\. {unsized}.*|{unsized}\S*( \w+ mod \d+( offset \d+)?)? \. .*",
+        "\n".join(rules.take_transaction().commands),
     )
 
 
@@ -123,11 +124,11 @@ def test_no_service_takes_over_the_address_of_a_master():
     masters = frontends_of(
         service("kubernetes", clusterIP="10.96.0.1"), slices("192.168.7.5", port=80), LAYOUT
     )
-    rules.claim(("default", "kubernetes"), masters)
-    rules.take()
+    rules.set_frontends(("default", "kubernetes"), masters)
+    rules.take_transaction()
     thief = service(externalIPs=["192.168.7.5"], externalTrafficPolicy="Local")
-    rules.claim(("a", "a"), frontends_of(thief, slices("10.244.1.2"), LAYOUT))
-    assert "192.168.7.5" not in str(rules.take().commands)
+    rules.set_frontends(("a", "a"), frontends_of(thief, slices("10.244.1.2"), LAYOUT))
+    assert "192.168.7.5" not in str(rules.take_transaction().commands)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +139,7 @@ def test_a_service_of_another_proxy_is_left_alone(label):
     assert len(frontends_of(web, slices("10.244.1.2"), LAYOUT)) == 3
     assert routes_of(web, slices("10.244.1.2"), "n1")
     web.metadata.labels[label] = ""
-    assert frontends_of(web, slices("10.244.1.2"), LAYOUT) == {WEB: Target(Rank.SPARED)}
+    assert frontends_of(web, slices("10.244.1.2"), LAYOUT) == {WEB: NatTarget(Rank.EXEMPT)}
     assert not routes_of(web, slices("10.244.1.2"), "n1")
 
 
@@ -147,7 +148,7 @@ def test_only_ordinary_addresses_reach_the_kernel():
     made = service(externalIPs=[*odd, "10.244.1.1", "10.96.0.1", "fd07::1%}"])
     found = frontends_of(made, slices(*odd, "10.0.0.2"), LAYOUT)
     assert [str(each.ip) for each in found] == ["10.96.0.9", "fd07::1"]
-    assert found[WEB] == Target(Rank.CLUSTER_IP, (Address("10.0.0.2", 8080),))
+    assert found[WEB] == NatTarget(Rank.CLUSTER_IP, (Address("10.0.0.2", 8080),))
 
 
 def test_source_ranges_and_the_local_policy_concern_only_external_addresses():
@@ -158,7 +159,7 @@ def test_source_ranges_and_the_local_policy_concern_only_external_addresses():
     found = frontends_of(made, slices("10.244.1.2", "10.244.2.2"), LAYOUT)
     allowed = (ip_network("10.1.0.0/16"),)
     assert {
-        (str(key.ip), key.from_outside): (len(to.endpoints), to.sources) for key, to in found.items()
+        (str(key.ip), key.from_outside): (len(to.endpoints), to.allowed_sources) for key, to in found.items()
     } == {
         ("10.96.0.9", False): (2, None),
         ("192.168.7.1", False): (2, None),
@@ -182,7 +183,7 @@ def test_source_ranges_and_the_local_policy_concern_only_external_addresses():
 )
 def test_the_proxy_keeps_the_node_ports_that_the_kernel_cannot_serve(node, spec, host, in_kernel):
     assert (
-        serves_node_ports(service(**spec), slices(host), replace(LAYOUT, address=ip_address(node)))
+        kernel_serves_node_ports(service(**spec), slices(host), replace(LAYOUT, address=ip_address(node)))
         is in_kernel
     )
 
@@ -201,7 +202,7 @@ def test_the_proxy_keeps_the_node_ports_that_the_kernel_cannot_serve(node, spec,
 )
 def test_overlaps_with_the_networks_of_the_machine(to, via, device, said):
     route = Route(ip_network(to), 1, via and ip_address(via), protocol=2)
-    assert " ".join(overlap_with(LAYOUT, [route], {1: device}).split()[:3]) == said
+    assert " ".join(find_overlap(LAYOUT, [route], {1: device}).split()[:3]) == said
 
 
 def test_a_list_counts_when_it_is_whole_and_a_master_of_0_3_0_changes_nothing():
@@ -228,9 +229,9 @@ def test_a_node_that_wakes_or_sleeps_changes_no_route_and_nothing_on_the_disk():
     topology = Topology()
     assert topology.handle(orders(True))
     stored = topology.dump()
-    assert topology.awake == {"a"}
+    assert topology.ready_nodes == {"a"}
     assert not topology.handle(orders(False))
-    assert (topology.awake, topology.dump()) == (set(), stored)
+    assert (topology.ready_nodes, topology.dump()) == (set(), stored)
 
 
 @pytest.mark.parametrize(
@@ -250,13 +251,15 @@ def test_endpoints_on_a_silent_node_are_avoided_if_no_client_loses_by_it(spec, a
         ('-A FORWARD -j mine; -A FORWARD -m comment --comment "a \\" b" -j REJECT --reject-with x', 2),
         ("-A FORWARD -j mine; -A FORWARD -j last; -A last -j LOG; -A last -g end; -A end -j DROP", 2),
         ("-P FORWARD DROP; -A FORWARD -j ufw-before-forward; -A FORWARD -j ufw-after-logging-forward", 2),
-        (f"-A FORWARD -j DROP; -A FORWARD -j {LAYOUT.names.chain('FORWARD')}", 1),
-        (f"-P FORWARD DROP; -A FORWARD -j {LAYOUT.names.chain('FORWARD')}; -A FORWARD -j later", 2),
+        (f"-A FORWARD -j DROP; -A FORWARD -j {LAYOUT.names.iptables_chain('FORWARD')}", 1),
+        (f"-P FORWARD DROP; -A FORWARD -j {LAYOUT.names.iptables_chain('FORWARD')}; -A FORWARD -j later", 2),
     ],
 )
 def test_pods_are_accepted_just_before_the_default_of_iptables(listed, place):
-    commands = iptables.opening(LAYOUT.names, LAYOUT.families[0], listed.split("; "))
-    assert commands[-1:] == ([f"-I FORWARD {place} -j {LAYOUT.names.chain('FORWARD')}"] if place else [])
+    commands = iptables.accept_commands(LAYOUT.names, LAYOUT.families[0], listed.split("; "))
+    assert commands[-1:] == (
+        [f"-I FORWARD {place} -j {LAYOUT.names.iptables_chain('FORWARD')}"] if place else []
+    )
 
 
 def test_where_containers_listen():
@@ -276,15 +279,15 @@ def test_where_containers_listen():
 
 
 def test_the_proxys_ports_are_open_until_an_agent_knows_better():
-    own, family = LAYOUT.names.chain("INPUT"), LAYOUT.families[0]
-    commands = iptables.opening(LAYOUT.names, family, ["-P INPUT DROP"], {443, 80})
+    own, family = LAYOUT.names.iptables_chain("INPUT"), LAYOUT.families[0]
+    commands = iptables.accept_commands(LAYOUT.names, family, ["-P INPUT DROP"], {443, 80})
     rules = [each for each in commands if each.startswith("-A")]
     assert rules[-2:] == [f"-A {own} -p tcp -m tcp --dport {port} -j ACCEPT" for port in (80, 443)]
     listed = ["-P INPUT DROP", f"-A INPUT -j {own}", *rules]
-    assert iptables.opening(LAYOUT.names, family, listed, {80, 443}) == []
-    assert iptables.opening(LAYOUT.names, family, listed, None) == []
-    assert "--dport 444 " in iptables.opening(LAYOUT.names, family, listed, {80, 444})[-1]
-    assert "--dport" not in "".join(iptables.opening(LAYOUT.names, family, listed, ()))
+    assert iptables.accept_commands(LAYOUT.names, family, listed, {80, 443}) == []
+    assert iptables.accept_commands(LAYOUT.names, family, listed, None) == []
+    assert "--dport 444 " in iptables.accept_commands(LAYOUT.names, family, listed, {80, 444})[-1]
+    assert "--dport" not in "".join(iptables.accept_commands(LAYOUT.names, family, listed, ()))
 
 
 @pytest.mark.parametrize(
@@ -300,13 +303,15 @@ def test_the_proxys_ports_are_open_until_an_agent_knows_better():
 def test_only_addresses_of_the_pool_are_announced_and_closed_at_other_ports(
     pool, mode, is_delivered, is_ours
 ):
-    layout, balanced = replace(LAYOUT, pool=pool), service(type="LoadBalancer")
+    layout, balanced = replace(LAYOUT, load_balancer_pool=pool), service(type="LoadBalancer")
     balanced.status.loadBalancer.ingress.add(ip="192.0.2.2", ipMode=mode)
     found = frontends_of(balanced, slices("10.244.2.2"), layout)
     rules = Ruleset(layout, "epoch")
-    rules.claim(("default", "web"), found)
-    assert (Frontend(ip_address("192.0.2.2"), 6, 80) in found) is is_delivered
-    assert any("load_balancers { 192.0.2.2 }" in each for each in rules.take().commands) is is_ours
+    rules.set_frontends(("default", "web"), found)
+    assert (NatFrontend(ip_address("192.0.2.2"), 6, 80) in found) is is_delivered
+    assert (
+        any("load_balancers { 192.0.2.2 }" in each for each in rules.take_transaction().commands) is is_ours
+    )
     assert bool(announced_addresses(balanced, pool)) is is_ours
 
 
@@ -321,11 +326,13 @@ def test_health_pages_fail_with_the_rules_and_healthz_also_on_a_node_that_leaves
 
 
 def test_a_host_port_does_not_open_another_clusters_local_master_to_pods():
-    own, other = (Frontend(ip_address(LOCAL_API_HOST), 6, port) for port in (7070, 7080))
+    own, other = (NatFrontend(ip_address(LOCAL_API_HOST), 6, port) for port in (7070, 7080))
     rules = Ruleset(LAYOUT, "epoch")
-    rules.claim(("", "loopback"), dict.fromkeys((own, other), Target(Rank.SPARED)))
-    rules.claim(("default", "kubernetes"), {own: Target(Rank.MASTER)})
+    rules.set_frontends(("", "loopback"), dict.fromkeys((own, other), NatTarget(Rank.EXEMPT)))
+    rules.set_frontends(("default", "kubernetes"), {own: NatTarget(Rank.MASTER)})
     (opened,) = (
-        each for each in rules.take().commands if each.startswith("add element") and " masters " in each
+        each
+        for each in rules.take_transaction().commands
+        if each.startswith("add element") and " masters " in each
     )
     assert opened.endswith(f"{{ {LOCAL_API_HOST} . 6 . 7070 }}")

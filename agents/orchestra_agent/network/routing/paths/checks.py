@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import Range
+from orchestra.linux.ip import IpNetwork
 from orchestra.objects.pods.path_faults import Fault
-from orchestra_agent.network.routing.paths.health import Health, Sample
-from orchestra_agent.network.routing.paths.prober import Prober, Sent
-from orchestra_agent.network.routing.paths.probes import Kind
-from orchestra_agent.network.routing.peers import Path, Way
+from orchestra_agent.network.routing.paths.health import PathHealth, PathSample
+from orchestra_agent.network.routing.paths.prober import PathProber, SentProbe
+from orchestra_agent.network.routing.paths.probes import ProbeKind
+from orchestra_agent.network.routing.peers import PeerPath, RouteOverride
 
 _TICK_S: Final = 1.0
 # Each tick patrols this many paths in turn, and this many that are new.
@@ -41,9 +41,9 @@ _DEAF_S: Final = 600.0
 class _State:
     """What is known of one path."""
 
-    path: Path
+    path: PeerPath
     # None while the path is well.
-    health: Health | None = None
+    health: PathHealth | None = None
     # Whether the last probe was answered; None before the first.
     answers: bool | None = None
     has_answered: bool = False
@@ -70,21 +70,21 @@ class PathChecks:
         self._is_awake = is_awake
         self._changed = changed
         self._rng = rng
-        self.prober = Prober(rng.getrandbits(32), self._take_tunnel)
+        self.prober = PathProber(rng.getrandbits(32), self._take_tunnel)
         # The ways that differ from what the routing table suggests.
-        self.ways: dict[Range, Way] = {}
-        self._states: dict[Range, _State] = {}
-        self._turns: deque[Range] = deque()
+        self.ways: dict[IpNetwork, RouteOverride] = {}
+        self._states: dict[IpNetwork, _State] = {}
+        self._turns: deque[IpNetwork] = deque()
         # The paths that have not been tried, each with the loop's time at which that is due.
-        self._new: dict[Range, float] = {}
+        self._new: dict[IpNetwork, float] = {}
         # The paths that are not known to be well. Those that are not being examined wait in this order.
-        self._suspects: dict[Range, _State] = {}
-        self._examining: dict[Range, asyncio.Task[None]] = {}
+        self._suspects: dict[IpNetwork, _State] = {}
+        self._examining: dict[IpNetwork, asyncio.Task[None]] = {}
         # The loop's time from which a path to a node that is off may be examined.
         self._asleep_at = 0.0
         self._alarm = asyncio.Event()
 
-    def use(self, paths: Mapping[Range, Path]) -> None:
+    def use(self, paths: Mapping[IpNetwork, PeerPath]) -> None:
         """Sets the paths, after the routes have been set."""
         before = self._states
         now = asyncio.get_running_loop().time()
@@ -157,10 +157,10 @@ class PathChecks:
             if full is not usual and full.is_answered:
                 self._set_way(state.path, mtu=0)
 
-    def _ping(self, state: _State) -> tuple[Sent, Sent]:
+    def _ping(self, state: _State) -> tuple[SentProbe, SentProbe]:
         """Sends a probe of the path's MTU, and one of the devices' MTU if that is larger."""
         path = state.path
-        kind = Kind.CALL if state.needs_call else Kind.PING
+        kind = ProbeKind.CALL if state.needs_call else ProbeKind.PING
         usual = self.prober.send(path, kind, mtu := self._mtu(path))
         return usual, self.prober.send(path, kind, path.mtu) if mtu < path.mtu else usual
 
@@ -237,12 +237,12 @@ class PathChecks:
         pause = len(self._states) / _NEW_PER_TICK if state.was_awake or state.answers else 3 * _ASLEEP_PAUSE_S
         state.rests_until = asyncio.get_running_loop().time() + pause
 
-    async def _take_sample(self, state: _State) -> Health:
+    async def _take_sample(self, state: _State) -> PathHealth:
         path = state.path
         sample = await self.prober.sample(path, self._mtu(path))
         self._note(state, answers=not sample.is_silent)
         is_too_narrow = sample.loses_large and not await self._narrow(state)
-        health = state.health = state.health or Health(path.node)
+        health = state.health = state.health or PathHealth(path.node)
         before = (health.fault, state.deaf_until)
         now = asyncio.get_running_loop().time()
         if sample.is_one_way or now > state.deaf_until:
@@ -260,15 +260,15 @@ class PathChecks:
         # If small packets have stopped too, the sizes were not the cause.
         return bool(mtu) or not (await self.prober.glance([state.path]))[0]
 
-    def _choose_way(self, state: _State, sample: Sample, health: Health) -> None:
+    def _choose_way(self, state: _State, sample: PathSample, health: PathHealth) -> None:
         if sample.wants_tunnel:
             self._take_tunnel(state.path)
-            self.prober.forget([self.prober.send(state.path, Kind.TAKE_TUNNEL) for _ in range(3)])
+            self.prober.forget([self.prober.send(state.path, ProbeKind.TAKE_TUNNEL) for _ in range(3)])
         elif health.silent >= _TUNNEL_PATIENCE and state.was_awake:
             self._set_way(state.path, tunnel=False, mtu=0)
 
-    def _take_tunnel(self, path: Path) -> None:
-        if path.is_near and not self.ways.get(path.to, Way()).tunnel:
+    def _take_tunnel(self, path: PeerPath) -> None:
+        if path.is_near and not self.ways.get(path.to, RouteOverride()).tunnel:
             self._set_way(path, tunnel=True, mtu=0)
             self._presume()
 
@@ -281,13 +281,13 @@ class PathChecks:
                 if state.health is None:
                     self._set_way(state.path, tunnel=True, mtu=0)
 
-    def _mtu(self, path: Path) -> int:
-        return min(self.ways.get(path.to, Way()).mtu or path.mtu, path.mtu)
+    def _mtu(self, path: PeerPath) -> int:
+        return min(self.ways.get(path.to, RouteOverride()).mtu or path.mtu, path.mtu)
 
-    def _set_way(self, path: Path, *, mtu: int, tunnel: bool | None = None) -> None:
-        before = self.ways.pop(path.to, Way())
-        way = Way(before.tunnel if tunnel is None else tunnel, mtu)
-        if way != Way():
+    def _set_way(self, path: PeerPath, *, mtu: int, tunnel: bool | None = None) -> None:
+        before = self.ways.pop(path.to, RouteOverride())
+        way = RouteOverride(before.tunnel if tunnel is None else tunnel, mtu)
+        if way != RouteOverride():
             self.ways[path.to] = way
         if way != before:
             self._changed()

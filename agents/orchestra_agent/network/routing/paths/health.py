@@ -22,7 +22,7 @@ _GAPS_MIN: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
+class PathSample:
     """What became of the probes of about two seconds."""
 
     # For each small probe by the routes, in order, whether it was answered.
@@ -55,7 +55,7 @@ class Sample:
         return not self.large and sum(self.routed) >= len(self.routed) * 3 // 4
 
 
-class Health:
+class PathHealth:
     """The recent samples of a path, and the fault that they show."""
 
     def __init__(self, peer: str) -> None:
@@ -71,7 +71,7 @@ class Health:
         """Whether the last sample has lost nothing, and no fault is left."""
         return self.fault is None and not self.silent and all(self._window[-1] if self._window else ())
 
-    def add(self, sample: Sample, *, is_near: bool, is_too_narrow: bool = False) -> None:
+    def add(self, sample: PathSample, *, is_near: bool, is_too_narrow: bool = False) -> None:
         """Takes the next sample.
 
         `is_near` says that plain routes could lead to the node, and `is_too_narrow` that no usable MTU has
@@ -85,7 +85,7 @@ class Health:
         self._window.append(sample.routed)
         self.fault = Fault(Trouble.LargePacketsLost, self._peer) if is_too_narrow else self._loss()
 
-    def _add_silent(self, sample: Sample, is_near: bool) -> None:
+    def _add_silent(self, sample: PathSample, is_near: bool) -> None:
         self.silent += 1
         self._window.clear()
         # This is remembered, because the calls end once the other node's ARP fails too.

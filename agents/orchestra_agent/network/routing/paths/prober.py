@@ -7,9 +7,9 @@ from typing import Final, Protocol
 
 from orchestra.base.records import dataclass
 from orchestra_agent.network.addressing.layout import gateway_of
-from orchestra_agent.network.routing.paths.health import Sample
-from orchestra_agent.network.routing.paths.probes import Kind, Probe
-from orchestra_agent.network.routing.peers import Path
+from orchestra_agent.network.routing.paths.health import PathSample
+from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind
+from orchestra_agent.network.routing.peers import PeerPath
 
 _ROUNDS: Final = 20
 _ROUND_S: Final = 0.06
@@ -21,15 +21,17 @@ _SIZES: Final = 16
 _MTU_MIN: Final = {4: 576, 6: 1280}
 
 
-class Wire(Protocol):
+class ProbeTransport(Protocol):
     """What carries probes: `ProbeSockets`."""
 
-    def send(self, path: Path, probe: Probe, size: int = 0, *, answers: Kind | None = None) -> None:
+    def send(
+        self, path: PeerPath, probe: PathProbe, size: int = 0, *, answers: ProbeKind | None = None
+    ) -> None:
         """Sends a probe, or the answer to one of the kind `answers`. It may get lost."""
 
 
 @dataclass(slots=True)
-class Sent:
+class SentProbe:
     """A probe that was sent."""
 
     # The packed address from which the answer has to come.
@@ -40,56 +42,58 @@ class Sent:
     by_kernel: bool = False
 
 
-class Prober:
+class PathProber:
     """One node's end of the probes. `asked_to_tunnel` gets each path whose other end has taken the tunnel."""
 
-    def __init__(self, first_token: int, asked_to_tunnel: Callable[[Path], None]) -> None:
-        self.wire: Wire | None = None
+    def __init__(self, first_token: int, asked_to_tunnel: Callable[[PeerPath], None]) -> None:
+        self.wire: ProbeTransport | None = None
         self._token = first_token
         self._asked_to_tunnel = asked_to_tunnel
-        self._waiting: dict[int, Sent] = {}
+        self._waiting: dict[int, SentProbe] = {}
         # The paths, by the packed addresses of their gateways and machines.
-        self._paths: dict[bytes, Path] = {}
+        self._paths: dict[bytes, PeerPath] = {}
         self._calls: Counter[str] = Counter()
 
-    def use(self, paths: Iterable[Path]) -> None:
+    def use(self, paths: Iterable[PeerPath]) -> None:
         """Sets the paths, whose nodes alone get answers."""
         self._paths = {ip.packed: path for path in paths for ip in (path.address, gateway_of(path.to))}
         self._calls = Counter({path.node: self._calls[path.node] for path in self._paths.values()})
 
-    def answered(self, sender: bytes, probe: Probe) -> None:
+    def answered(self, sender: bytes, probe: PathProbe) -> None:
         """Takes an answer."""
         sent = self._waiting.get(probe.token)
         if sent is not None and sent.to == sender:
             sent.is_answered = True
-            sent.by_kernel |= probe.kind is not Kind.ANSWER
+            sent.by_kernel |= probe.kind is not ProbeKind.ANSWER
 
-    def called(self, sender: bytes, probe: Probe) -> None:
+    def called(self, sender: bytes, probe: PathProbe) -> None:
         """Takes a call."""
         path = self._paths.get(sender)
         if path is None or self.wire is None:
             return
         self._calls[path.node] += 1
-        if probe.kind is Kind.TAKE_TUNNEL:
+        if probe.kind is ProbeKind.TAKE_TUNNEL:
             self._asked_to_tunnel(path)
         else:
-            self.wire.send(path, Probe(Kind.ANSWER, probe.token), answers=probe.kind)
+            self.wire.send(path, PathProbe(ProbeKind.ANSWER, probe.token), answers=probe.kind)
 
-    def send(self, path: Path, kind: Kind, size: int = 0) -> Sent:
+    def send(self, path: PeerPath, kind: ProbeKind, size: int = 0) -> SentProbe:
         """Sends a probe. Its answer is noted until the caller hands it to `forget`."""
         self._token = (self._token + 1) % (1 << 32)
-        sent = Sent((path.address if kind is Kind.MACHINE else gateway_of(path.to)).packed, self._token)
+        sent = SentProbe(
+            (path.address if kind is ProbeKind.MACHINE else gateway_of(path.to)).packed, self._token
+        )
         self._waiting[sent.token] = sent
         if self.wire is not None:
-            self.wire.send(path, Probe(kind, sent.token), size)
+            self.wire.send(path, PathProbe(kind, sent.token), size)
         return sent
 
-    def forget(self, probes: Iterable[Sent]) -> None:
+    def forget(self, probes: Iterable[SentProbe]) -> None:
         """Ends the wait for these probes' answers."""
         for sent in probes:
             self._waiting.pop(sent.token, None)
 
-    async def settle(self, probes: Sequence[Sent], seconds: float = _ANSWER_S) -> None:
+    async def settle(self, probes: Sequence[SentProbe], seconds: float = _ANSWER_S) -> None:
         """Waits for the answers, and forgets the probes."""
         # Several short waits, so that a stall of this agent cannot use up the time.
         for _ in range(5):
@@ -97,38 +101,38 @@ class Prober:
                 await asyncio.sleep(seconds / 5)
         self.forget(probes)
 
-    async def glance(self, paths: Sequence[Path]) -> list[bool]:
+    async def glance(self, paths: Sequence[PeerPath]) -> list[bool]:
         """Returns for each path whether it answers within a quarter of a second."""
         rounds = []
         for _ in range(3):
-            rounds.append([self.send(path, Kind.CALL) for path in paths])
+            rounds.append([self.send(path, ProbeKind.CALL) for path in paths])
             await asyncio.sleep(0.03)
         await self.settle([sent for each in rounds for sent in each], 0.15)
         return [any(sent.is_answered for sent in each) for each in zip(*rounds, strict=True)]
 
-    async def sample(self, path: Path, mtu: int) -> Sample:
+    async def sample(self, path: PeerPath, mtu: int) -> PathSample:
         """Tries a path for about two seconds. While the routes are silent, it tries the other ways too."""
         calls = self._calls[path.node]
-        routed: list[Sent] = []
+        routed: list[SentProbe] = []
         large = []
         knocks = []
         machine = []
         for number in range(_ROUNDS):
-            routed.append(self.send(path, Kind.CALL))
+            routed.append(self.send(path, ProbeKind.CALL))
             await asyncio.sleep(_ROUND_S)
             if number % 2:
                 continue
             if any(each.is_answered for each in routed):
-                large.append(self.send(path, Kind.CALL, mtu))
+                large.append(self.send(path, ProbeKind.CALL, mtu))
             else:
-                knocks.append(self.send(path, Kind.KNOCK))
-                machine.append(self.send(path, Kind.MACHINE))
+                knocks.append(self.send(path, ProbeKind.KNOCK))
+                machine.append(self.send(path, ProbeKind.MACHINE))
         await self.settle([*routed, *large, *knocks, *machine])
         answers = [each.is_answered for each in routed]
         calls = self._calls[path.node] - calls
-        return Sample(answers, _answered(large), _answered(knocks), _answered(machine), calls)
+        return PathSample(answers, _answered(large), _answered(knocks), _answered(machine), calls)
 
-    async def find_mtu(self, path: Path) -> int:
+    async def find_mtu(self, path: PeerPath) -> int:
         """Returns the size of the largest packet that passes, or 0 if even the least MTU does not."""
         least = _MTU_MIN[path.to.version]
         best = 0
@@ -138,7 +142,9 @@ class Prober:
             step = (high - low) // _SIZES + 1
             tried = []
             for _ in range(3):
-                tried += [(size, self.send(path, Kind.CALL, size)) for size in range(low, high + 1, step)]
+                tried += [
+                    (size, self.send(path, ProbeKind.CALL, size)) for size in range(low, high + 1, step)
+                ]
                 await asyncio.sleep(_ROUND_S)
             await self.settle([sent for _, sent in tried])
             if not (passed := [size for size, sent in tried if sent.is_answered]):
@@ -149,5 +155,5 @@ class Prober:
         return best
 
 
-def _answered(probes: Iterable[Sent]) -> int:
+def _answered(probes: Iterable[SentProbe]) -> int:
     return sum(each.is_answered for each in probes)

@@ -10,8 +10,8 @@ import struct
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from orchestra.linux.ip import Ip, Range, checksum
-from orchestra_agent.network.addressing.layout import gateway_of, mac_of, tunnel_id
+from orchestra.linux.ip import Ip, IpNetwork, checksum
+from orchestra_agent.network.addressing.layout import gateway_of, mac_of, vni_of
 
 # ICMP's identifiers, by which the sockets' filters know the packets. Only a call wakes the agent.
 QUIET_ID = 0x4F50
@@ -30,7 +30,7 @@ _VXLAN_HAS_VNI: Final = 0x08
 _HOPS: Final = 64
 
 
-class Kind(IntEnum):
+class ProbeKind(IntEnum):
     """The kind of a probe, which decides the way that it takes and who answers it."""
 
     # It goes from gateway to gateway by the node's routes, as the packets of pods do.
@@ -47,32 +47,32 @@ class Kind(IntEnum):
     ANSWER = 5
 
 
-class Probe(NamedTuple):
+class PathProbe(NamedTuple):
     """A probe or its answer."""
 
-    kind: Kind
+    kind: ProbeKind
     # The sender's number for the probe, which the answer repeats.
     token: int
 
 
-def encode(version: int, probe: Probe, size: int = 0) -> bytes:
+def encode(version: int, probe: PathProbe, size: int = 0) -> bytes:
     """Returns the ICMP message, for an IP packet of `size` bytes if that is more than it needs.
 
     The checksum of IPv6 is left to the kernel, or to `tunnelled`.
     """
-    type_ = (REPLY if probe.kind is Kind.ANSWER else REQUEST)[version]
-    identifier = QUIET_ID if probe.kind in (Kind.PING, Kind.ANSWER) else CALL_ID
+    type_ = (REPLY if probe.kind is ProbeKind.ANSWER else REQUEST)[version]
+    identifier = QUIET_ID if probe.kind in (ProbeKind.PING, ProbeKind.ANSWER) else CALL_ID
     message = _MESSAGE.pack(type_, 0, 0, identifier, probe.token & 0xFFFF, _MAGIC, probe.kind, probe.token)
     message = message.ljust(size - IP_HEADER_BYTES[version], b"\0")
     return _with_checksum(message, 2) if version == 4 else message
 
 
-def decode(message: bytes) -> Probe | None:
+def decode(message: bytes) -> PathProbe | None:
     """Reads an ICMP message. Returns None if it is no probe."""
     if len(message) < _MESSAGE.size:
         return None
     *_, magic, kind, token = _MESSAGE.unpack_from(message)
-    return Probe(Kind(kind), token) if magic == _MAGIC and kind <= max(Kind) else None
+    return PathProbe(ProbeKind(kind), token) if magic == _MAGIC and kind <= max(ProbeKind) else None
 
 
 def split(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
@@ -82,7 +82,7 @@ def split(version: int, packet: bytes) -> tuple[bytes, bytes, bytes]:
     return packet[12:16], packet[16:20], packet[4 * (int.from_bytes(packet[:1]) & 0xF) :]
 
 
-def tunnelled(source: Ip, to: Ip, primary: Range, probe: Probe) -> bytes:
+def tunnelled(source: Ip, to: Ip, primary: IpNetwork, probe: PathProbe) -> bytes:
     """Returns the VXLAN datagram for a probe between two gateways. `primary` is the peer's first range."""
     version = to.version
     ends = source.packed + to.packed
@@ -93,7 +93,7 @@ def tunnelled(source: Ip, to: Ip, primary: Range, probe: Probe) -> bytes:
     else:
         head = struct.pack("!IHBB", 6 << 28, len(message), ICMP[6], _HOPS)
         packet = head + ends + _with_checksum(message, 2, ends + struct.pack("!II", len(message), ICMP[6]))
-    vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, tunnel_id(primary) << 8)
+    vxlan = struct.pack("!B3xI", _VXLAN_HAS_VNI, vni_of(primary) << 8)
     return vxlan + mac_of(gateway_of(primary)) + mac_of(source) + ETHER_TYPES[version].to_bytes(2) + packet
 
 

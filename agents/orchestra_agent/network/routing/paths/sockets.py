@@ -10,11 +10,11 @@ from typing import Final, Self
 from orchestra.linux import socket_filter as bpf
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import family_of
-from orchestra_agent.network.addressing.layout import PODS, VXLAN_PORT, Layout, gateway_of
+from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VXLAN_PORT, NetworkLayout, gateway_of
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.routing.paths import probes
-from orchestra_agent.network.routing.paths.probes import Kind, Probe
-from orchestra_agent.network.routing.peers import Path
+from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind
+from orchestra_agent.network.routing.peers import PeerPath
 
 _IP_PKTINFO = 8
 _IP_MTU_DISCOVER = 10
@@ -25,7 +25,7 @@ _PMTUDISC_PROBE: Final = 3
 _READ_BYTES: Final = 128
 # One turn reads at most this many packets, so that a flood does not stop the agent.
 _READS_MAX: Final = 64
-_socket: Final = netns.of_node(socket.socket)
+_socket: Final = netns.in_pod_network(socket.socket)
 
 
 class ProbeSockets:
@@ -35,7 +35,10 @@ class ProbeSockets:
     """
 
     def __init__(
-        self, layout: Layout, answered: Callable[[bytes, Probe], None], called: Callable[[bytes, Probe], None]
+        self,
+        layout: NetworkLayout,
+        answered: Callable[[bytes, PathProbe], None],
+        called: Callable[[bytes, PathProbe], None],
     ) -> None:
         self._layout = layout
         self._answered = answered
@@ -76,18 +79,20 @@ class ProbeSockets:
             loop.add_reader(made.fileno(), read, made, version)
             stack.callback(loop.remove_reader, made.fileno())
 
-    def send(self, path: Path, probe: Probe, size: int = 0, *, answers: Kind | None = None) -> None:
+    def send(
+        self, path: PeerPath, probe: PathProbe, size: int = 0, *, answers: ProbeKind | None = None
+    ) -> None:
         """Sends a probe the way that its kind says, or an answer the way of the kind that it answers."""
         way = probe.kind if answers is None else answers
-        own = netns.node.tunnel_source or self._layout.address
+        own = netns.pod_network.tunnel_source or self._layout.address
         source = self._gateways[path.to.version]
         to = gateway_of(path.to)
-        if way is Kind.MACHINE:
+        if way is ProbeKind.MACHINE:
             source = own
             to = path.address
         # A probe that cannot leave is lost like any other, and the checks find out why.
         with contextlib.suppress(OSError):
-            if way in (Kind.KNOCK, Kind.TAKE_TUNNEL):
+            if way in (ProbeKind.KNOCK, ProbeKind.TAKE_TUNNEL):
                 datagram = probes.tunnelled(source, to, path.primary, probe)
                 self._udp.sendmsg([datagram], [_sent_from(own)], 0, (str(path.address), VXLAN_PORT))
             else:
@@ -111,8 +116,10 @@ class ProbeSockets:
             if probe is None or to not in self._own or for_whom == socket.PACKET_OTHERHOST:
                 continue
             # Pods can forge any packet on their own devices, but only nodes get into the tunnel.
-            needs_tunnel = probe.kind in (Kind.KNOCK, Kind.TAKE_TUNNEL)
-            if device == self._layout.names.tunnel or not (needs_tunnel or str(device).startswith(PODS)):
+            needs_tunnel = probe.kind in (ProbeKind.KNOCK, ProbeKind.TAKE_TUNNEL)
+            if device == self._layout.names.tunnel_device or not (
+                needs_tunnel or str(device).startswith(POD_DEVICE_PREFIX)
+            ):
                 self._called(sender, probe)
 
 
@@ -129,20 +136,22 @@ def _sent_from(source: Ip) -> tuple[int, int, bytes]:
     return socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, struct.pack("16s4x", source.packed)
 
 
-def _answers_only(version: int) -> list[bpf.Step]:
+def _answers_only(version: int) -> list[bpf.Instruction]:
     """The filter of a raw socket, whose packets begin with the header in IPv4, and behind it in IPv6."""
     return _icmp_only(version, 0, probes.REPLY[version], (probes.QUIET_ID, probes.CALL_ID))
 
 
-def _calls_only(version: int) -> list[bpf.Step]:
+def _calls_only(version: int) -> list[bpf.Instruction]:
     rest = _icmp_only(version, probes.IP_HEADER_BYTES[6], probes.REQUEST[version], (probes.CALL_ID,) * 2)
     protocol = (bpf.LOAD_BYTE, 0, 0, 9 if version == 4 else 6)
     return [protocol, (bpf.JUMP_IF_EQUAL, 0, len(rest) - 1, probes.ICMP[version]), *rest]
 
 
-def _icmp_only(version: int, ipv6_offset: int, type_: int, identifiers: tuple[int, ...]) -> list[bpf.Step]:
+def _icmp_only(
+    version: int, ipv6_offset: int, type_: int, identifiers: tuple[int, ...]
+) -> list[bpf.Instruction]:
     return [
-        (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD, 0, 0, ipv6_offset),
+        (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD_OFFSET, 0, 0, ipv6_offset),
         (bpf.LOAD_PAYLOAD_HALF, 0, 0, 0),
         (bpf.JUMP_IF_EQUAL, 0, 4, type_ << 8),
         (bpf.LOAD_PAYLOAD_HALF, 0, 0, 4),

@@ -14,7 +14,7 @@ from orchestra_agent.network.fallback.addresses import PORTS_MAX
 from orchestra_agent.network.fallback.loopback_block import make_way
 from orchestra_agent.network.fallback.services import LoopbackServices
 from orchestra_agent.network.kernel.sockets import datagram_socket
-from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Place
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.datagrams import FLOWS_MAX
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from tests.waiting import until
@@ -120,7 +120,7 @@ async def test_every_agent_of_the_machine_leaves_a_port_to_a_pod(node: Node) -> 
     async with contextlib.aclosing(Node()) as other, program("pod") as pod:
         await node.serve(port, pod)
         await other.serve(port, pod)
-        await make_way(Place(port, "TCP", HOST))
+        await make_way(ProxyPort(port, "TCP", HOST))
         async with program("hostPort", "0.0.0.0", port):
             await until(lambda: bool(node.proxy.ports()))
             assert await ask(await node.serve(port)) == "pod"
@@ -167,7 +167,7 @@ async def test_a_udp_client_stays_with_its_endpoint_until_that_goes(node: Node) 
                 senders.add(sender)
                 pod.sendto(got + b"!", sender)
                 assert await loop.sock_recv(client, 65_535) == data + b"!"
-            assert len(senders) == len(node.proxy.in_flight()[Place(port, "UDP")]) == 1
+            assert len(senders) == len(node.proxy.in_flight()[ProxyPort(port, "UDP")]) == 1
 
 
 async def test_udp_flows_are_bounded(node: Node) -> None:
@@ -178,4 +178,4 @@ async def test_udp_flows_are_bounded(node: Node) -> None:
             with datagram_socket(f"127.9.{number >> 8}.{number & 255}", 0) as client:
                 client.sendto(b"x", (host, port))
             await asyncio.get_running_loop().sock_recv(pod, 1)
-    assert sum(node.proxy.in_flight()[Place(port, "UDP", host)].values()) == FLOWS_MAX
+    assert sum(node.proxy.in_flight()[ProxyPort(port, "UDP", host)].values()) == FLOWS_MAX

@@ -9,9 +9,9 @@ import pytest
 from orchestra.hosts.local.addresses import is_free
 from orchestra.pb import core
 from orchestra_agent.network.pod_network.host_ports import (
+    HostPortTaken,
     NoFreePort,
     PortReservations,
-    PortTaken,
     ephemeral_range,
 )
 from orchestra_agent.pods.sandboxes.ports import (
@@ -37,9 +37,9 @@ def test_no_two_agents_get_the_same_port(few: tuple[int, int]) -> None:
         got = [one.reserve("127.0.0.1"), other.reserve("127.0.0.1"), one.reserve("127.0.0.1")]
         assert len(set(got)) == 3
         assert all(few[0] <= port <= few[1] for port in got)
-        assert not other.hold(got[0])
+        assert not other.try_reserve(got[0])
         one.release(got[0])
-        assert other.hold(got[0])
+        assert other.try_reserve(got[0])
     finally:
         one.close()
         other.close()
@@ -99,7 +99,7 @@ async def test_host_ports_conflict_as_in_kubernetes(address: str, protocol: str,
     if free:
         await reserve_ports([second], ports, "10.0.0.1")
     else:
-        with pytest.raises(PortTaken, match="didn't have free ports"):
+        with pytest.raises(HostPortTaken, match="didn't have free ports"):
             await reserve_ports([second], ports, "10.0.0.1")
         release_ports(first, ports)
         taken = await reserve_ports([second], ports, "10.0.0.1")
@@ -114,7 +114,7 @@ async def test_a_pod_waits_for_the_host_port_of_an_ending_pod(few: tuple[int, in
     waiting = asyncio.create_task(reserve_ports([asking(8081, "127.0.0.2")], ports, "127.0.0.1"))
     await asyncio.sleep(0)
     assert not waiting.done()
-    with pytest.raises(PortTaken):
+    with pytest.raises(HostPortTaken):
         await reserve_ports([asking(8080)], ports, "127.0.0.1")
     release_ports(ends, ports)
     assert (await waiting)["main"][0].host_port == 8081
@@ -124,8 +124,8 @@ async def test_a_claimed_host_port_is_not_reserved(few: tuple[int, int]) -> None
     ports = PortReservations(few)
     await reserve_ports([asking(number) for number in range(few[0], few[1])], ports, "127.0.0.1")
     assert ports.reserve("127.0.0.1") == few[1]
-    with pytest.raises(PortTaken):
-        ports.claim("", few[1], "TCP")
+    with pytest.raises(HostPortTaken):
+        ports.add_host_port("", few[1], "TCP")
     ports.close()
 
 

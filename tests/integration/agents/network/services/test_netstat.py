@@ -4,7 +4,12 @@ import socket
 import subprocess
 import sys
 
-from orchestra_agent.network.kernel.netstat import ListeningSocket, listening_sockets, parse, program_on_port
+from orchestra_agent.network.kernel.netstat import (
+    ListeningSocket,
+    listening_sockets,
+    parse_table,
+    program_on_port,
+)
 
 # Lines of /proc/net/tcp on a little-endian machine.
 TCP = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4242 1 0 100 0"
@@ -12,7 +17,9 @@ CONNECTED = TCP.replace(" 0A ", " 01 ")
 
 
 def test_a_line_of_proc_net_tcp_is_parsed() -> None:
-    assert list(parse([TCP, CONNECTED, ""], "TCP", "0A")) == [ListeningSocket("TCP", "127.0.0.1", 8080, 4242)]
+    assert list(parse_table([TCP, CONNECTED, ""], "TCP", "0A")) == [
+        ListeningSocket("TCP", "127.0.0.1", 8080, 4242)
+    ]
 
 
 def test_ipv4_and_ipv6_sockets_are_found() -> None:

@@ -11,7 +11,13 @@ import pytest
 
 from orchestra.hosts.local.addresses import free_port, free_ports
 from orchestra.pb import core, discovery
-from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Address, Place, Route, routes_of
+from orchestra_agent.network.services.endpoints import (
+    SERVICE_NAME_LABEL,
+    Address,
+    ProxyPort,
+    ProxyRoute,
+    routes_of,
+)
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.listening_sockets import OwnSockets
@@ -150,7 +156,7 @@ async def test_a_server_may_send_first(proxy: NodePortProxy, backends: Backends)
         reader, writer = await asyncio.open_connection(HOST, port)
         assert await reader.read() == b"220 ready\n"
         writer.close()
-    await until(lambda: not proxy.in_flight()[Place(port)])
+    await until(lambda: not proxy.in_flight()[ProxyPort(port)])
 
 
 async def test_a_dead_endpoint_costs_no_request(proxy: NodePortProxy, backends: Backends) -> None:
@@ -291,7 +297,7 @@ async def test_a_slow_reader_stops_the_sender(proxy: NodePortProxy, backends: Ba
     assert sent < 64 << 20
     writer.transport.abort()
     assert reader is not None
-    await until(lambda: not proxy.in_flight()[Place(port)])
+    await until(lambda: not proxy.in_flight()[ProxyPort(port)])
 
 
 async def test_a_taken_node_port_is_listened_on_once_it_is_free(
@@ -324,12 +330,14 @@ async def test_the_port_of_a_deleted_service_is_closed(proxy: NodePortProxy, bac
 
 def test_session_affinity_keeps_the_endpoint_while_it_exists() -> None:
     a, b, c = (Address(HOST, n) for n in (1, 2, 3))
-    balancer = Balancer(Route(Place(30000), ("default", "s"), frozenset({a, b, c}), 10), random.Random(1))
+    balancer = Balancer(
+        ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b, c}), 10), random.Random(1)
+    )
     first = balancer.choose("client", set(), 0.0)
     assert all(balancer.choose("client", set(), t) == first for t in (1.0, 5.0, 14.0))
     assert len({balancer.choose(f"other-{i}", set(), 0.0) for i in range(20)}) > 1
     assert first is not None
-    balancer.set_route(Route(Place(30000), ("default", "s"), frozenset({a, b, c} - {first}), 10))
+    balancer.set_route(ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b, c} - {first}), 10))
     second = balancer.choose("client", set(), 15.0)
     assert second != first
     assert balancer.choose("client", set(), 16.0) == second
@@ -337,7 +345,7 @@ def test_session_affinity_keeps_the_endpoint_while_it_exists() -> None:
 
 def test_the_less_busy_of_two_is_chosen() -> None:
     a, b = Address(HOST, 1), Address(HOST, 2)
-    balancer = Balancer(Route(Place(30000), ("default", "s"), frozenset({a, b})), random.Random(1))
+    balancer = Balancer(ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b})), random.Random(1))
     for _ in range(10):
         chosen = balancer.choose("x", set(), 0.0)
         assert chosen is not None
@@ -471,7 +479,9 @@ async def test_the_program_that_has_a_node_port_is_reported(proxy: NodePortProxy
 
 def test_an_unhealthy_endpoint_is_the_last_choice() -> None:
     gone, here = Address(HOST, 1), Address(HOST, 2)
-    balancer = Balancer(Route(Place(80), ("default", "web"), frozenset((gone, here))), random.Random(7))
+    balancer = Balancer(
+        ProxyRoute(ProxyPort(80), ("default", "web"), frozenset((gone, here))), random.Random(7)
+    )
     assert {balancer.choose("c", set(), 0.0, {gone}) for _ in range(20)} == {here}
     assert balancer.choose("c", {here}, 0.0, {gone}) == gone
     assert {balancer.choose("c", set(), 0.0) for _ in range(20)} == {gone, here}

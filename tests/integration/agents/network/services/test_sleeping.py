@@ -17,7 +17,7 @@ from orchestra_agent.network.fallback.loopback_block import make_way
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
 from orchestra_agent.network.scale_to_zero.waker import Sleepers
-from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Place
+from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
 from tests.integration.agents.network.services.test_fallback import HOST, Node, ask, program
 from tests.waiting import until
@@ -167,7 +167,7 @@ async def test_held_connections_outlast_a_pod_that_takes_the_port_of_its_service
     told = await node.web()
     asking = asyncio.create_task(ask(told))
     await node.holding(1)
-    await make_way(Place(node.port, "TCP", HOST))
+    await make_way(ProxyPort(node.port, "TCP", HOST))
     async with program("pod", "0.0.0.0", node.port):
         await node.web((HOST, node.port))
         assert await asking == "pod"

@@ -7,7 +7,7 @@ import pytest
 from orchestra.objects.traffic.compiling import compile_policy
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import policies_v1_pb2 as wire
-from orchestra_agent.network.addressing.layout import Names
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.policies import classes, profiles
 from orchestra_agent.network.policies.catalog import INGRESS, Catalog
 from orchestra_agent.network.policies.model import Model
@@ -29,7 +29,7 @@ def compiled(name, peer, *ports):
 
 class Node:
     def __init__(self):
-        self.catalog, self.model = Catalog(), Model(Names(1))
+        self.catalog, self.model = Catalog(), Model(KernelNames(1))
         self.roster = Roster(self.catalog)
 
     def add_pod(self, namespace, number):

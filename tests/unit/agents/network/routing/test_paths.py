@@ -14,15 +14,15 @@ from orchestra.objects.pods.path_faults import Fault, Trouble
 from orchestra_agent.network.addressing.layout import gateway_of
 from orchestra_agent.network.routing.paths import probes
 from orchestra_agent.network.routing.paths.checks import PathChecks
-from orchestra_agent.network.routing.paths.probes import Kind, Probe
-from orchestra_agent.network.routing.peers import Path, Way
+from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind
+from orchestra_agent.network.routing.peers import PeerPath, RouteOverride
 
 ROUTES, TUNNEL, MACHINES = "routes", "tunnel", "machines"
 
 
 def path_to(number):
     own = ip_network((0x0A000000 + (number << 8), 24))
-    return Path(f"n{number}", ip_address(0xAC100000 + number), own, own, is_near=True, mtu=1500)
+    return PeerPath(f"n{number}", ip_address(0xAC100000 + number), own, own, is_near=True, mtu=1500)
 
 
 class Node:
@@ -57,22 +57,26 @@ class Network:
 
     def carry(self, source, to, probe, kind, size, *, is_echo=False):
         sender = self.nodes.get(source.node)
-        way = TUNNEL if sender and sender.checks.ways.get(to.to, Way()).tunnel else ROUTES
-        way = {Kind.MACHINE: MACHINES, Kind.KNOCK: TUNNEL, Kind.TAKE_TUNNEL: TUNNEL}.get(kind, way)
+        way = TUNNEL if sender and sender.checks.ways.get(to.to, RouteOverride()).tunnel else ROUTES
+        way = {ProbeKind.MACHINE: MACHINES, ProbeKind.KNOCK: TUNNEL, ProbeKind.TAKE_TUNNEL: TUNNEL}.get(
+            kind, way
+        )
         if not self.drops(source.node, to.node, way, size):
             arguments = (source, to, probe, kind, size, is_echo)
             asyncio.get_running_loop().call_later(self.delay_s, self._arrive, *arguments)
 
     def _arrive(self, source, to, probe, kind, size, is_echo):
-        sender = (source.address if kind is Kind.MACHINE else gateway_of(source.to)).packed
+        sender = (source.address if kind is ProbeKind.MACHINE else gateway_of(source.to)).packed
         receiver = self.nodes.get(to.node)
-        if is_echo or probe.kind is Kind.ANSWER:
+        if is_echo or probe.kind is ProbeKind.ANSWER:
             receiver.checks.prober.answered(sender, probe)
             return
         if not self.ignores_pings:
             # The kernel answers by its routes, whichever way the probe has come.
-            self.carry(to, source, probe, kind if kind is Kind.MACHINE else Kind.PING, size, is_echo=True)
-        if receiver is not None and kind is not Kind.PING:
+            self.carry(
+                to, source, probe, kind if kind is ProbeKind.MACHINE else ProbeKind.PING, size, is_echo=True
+            )
+        if receiver is not None and kind is not ProbeKind.PING:
             receiver.checks.prober.called(sender, probe)
 
     def each(self, look):
@@ -169,7 +173,7 @@ async def test_a_smaller_mtu_is_found_to_the_byte_and_given_up_when_the_network_
     network = start(2)
     network.drops = lambda source, to, way, size: size > mtu
     await asyncio.sleep(15)
-    assert network.each(lambda checks: list(checks.ways.values())) == [[Way(mtu=mtu)]] * 2
+    assert network.each(lambda checks: list(checks.ways.values())) == [[RouteOverride(mtu=mtu)]] * 2
     network.drops = lambda *_: False
     await asyncio.sleep(5)
     assert network.each(lambda checks: checks.ways) == [{}, {}]
@@ -276,9 +280,9 @@ async def test_an_alarm_finds_a_silent_node_within_a_third_of_a_second(start):
     assert network.each(PathChecks.silent_nodes) == [{"n9"}]
 
 
-@given(st.sampled_from([4, 6]), st.sampled_from(Kind), st.integers(0, 2**32 - 1), st.integers(0, 1500))
+@given(st.sampled_from([4, 6]), st.sampled_from(ProbeKind), st.integers(0, 2**32 - 1), st.integers(0, 1500))
 def test_a_probe_is_read_as_it_was_written(version, kind, token, size):
-    message = probes.encode(version, Probe(kind, token), size)
+    message = probes.encode(version, PathProbe(kind, token), size)
     assert probes.decode(message) == (kind, token)
     assert len(message) == max(size - probes.IP_HEADER_BYTES[version], 18)
     assert version == 6 or checksum(message) == 0

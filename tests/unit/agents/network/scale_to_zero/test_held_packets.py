@@ -5,13 +5,13 @@ from ipaddress import ip_address
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.scale_to_zero import held_packets
 from orchestra_agent.network.scale_to_zero.held_packets import Packet, WaitingRoom
-from orchestra_agent.network.services.frontends import Frontend
+from orchestra_agent.network.services.frontends import NatFrontend
 
 WEB = ("default", "web")
-TCP, UDP = (Frontend(ip_address("10.96.0.9"), protocol, 80) for protocol in (6, 17))
+TCP, UDP = (NatFrontend(ip_address("10.96.0.9"), protocol, 80) for protocol in (6, 17))
 
 
-def packet(number: int, frontend: Frontend = UDP, size: int = 60) -> Packet:
+def packet(number: int, frontend: NatFrontend = UDP, size: int = 60) -> Packet:
     return Packet(number, frontend, ip_address("10.244.1.3"), 40000, size, True)
 
 

@@ -109,4 +109,4 @@ async def test_the_next_agent_knows_which_services_sleep() -> None:
     node, catalog = _Node(), ServiceCatalog()
     node.set_slice()
     catalog.load(node.catalog.dump())
-    assert catalog.sleeps(("default", "web"))
+    assert catalog.is_asleep(("default", "web"))
