@@ -1,7 +1,11 @@
-"""Gives each Service a loopback address in place of its cluster IP, and decides on which ports to listen.
+"""Assigns each Service a loopback address and ports, for nodes on which cluster IPs do not work.
 
-The proxy listens on the Service's own port only if that takes the port from no other program. Otherwise it
-listens on a substitute port.
+On a node without a pod network, the agent's userspace proxy serves each Service at an address in the agent's
+*block*, 127.<block>.0.0/16. `services.py` calls this module to decide where.
+
+While the proxy listens on a port at any address, no other program can bind that port at 0.0.0.0. So the proxy
+uses the Service's own port only if no other program needs it. Otherwise it *cedes* the port, and listens on a
+*substitute* port. A `Place` is a (port, protocol, host) at which something listens.
 """
 
 import errno
@@ -21,25 +25,26 @@ from orchestra_agent.network.services.endpoints import ProxyPort, proxied_ports
 from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE
 from orchestra_agent.node.address import is_assigned
 
+# The most ports that one agent serves at loopback addresses, over all Services.
 PORTS_MAX: Final = 512
-# Substitute ports lie below the ports of containers. Port 80 becomes 18080.
+# Substitute ports lie below the range from which containers get their ports. Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
 
 @dataclass(slots=True)
 class Assignment:
-    """The address and ports that a Service was given. They are saved, because running pods may know them.
+    """The address and ports that a Service was given. They are saved, because running pods may rely on them.
 
-    The dictionaries name ports in the form `80/TCP`.
+    The saved form depends on the order of the fields. The dictionaries' keys are ports in the form `80/TCP`.
     """
 
     # The last two bytes of the Service's loopback address.
     low: int
-    # How many ports the Service has.
-    size: int = 0
-    # The substitute for each port that has one.
+    # How many of the PORTS_MAX ports the Service uses.
+    port_count: int = 0
+    # The substitute for each port that is or was ceded.
     substitutes: dict[str, int] = field(default_factory=dict)
-    # The Service's own ports that are left to other programs, each with the reason. A port is not taken back
+    # The Service's own ports that are ceded to other programs, each with the reason. A port is not taken back
     # when it becomes free, because the other program may only be restarting.
     ceded: dict[str, str] = field(default_factory=dict)
 
@@ -50,14 +55,15 @@ class Plan:
 
     # The loopback address.
     host: str
-    # Where clients are told to find each port.
+    # For each port of the Service, where clients are told to connect: its substitute if it has one.
     told: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
-    # Where the proxy listens.
+    # Where the proxy listens. An advertised place is missing if the Service has no endpoint yet, or if a pod
+    # listens on the port or is about to.
     listen: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
-    # The Service's own ports that are left to other programs, each with the reason.
+    # A copy of `Assignment.ceded`.
     ceded: dict[str, str] = field(default_factory=dict)
-    # True if a pod is about to listen on one of the ports, so that the plan must be made again soon.
-    waits: bool = False
+    # True if a pod is about to listen on one of the ports, so that the plan must be computed again soon.
+    waits_for_pod: bool = False
 
 
 def decode_assignments(content: bytes) -> tuple[int, dict[ServiceKey, Assignment]]:
@@ -67,35 +73,37 @@ def decode_assignments(content: bytes) -> tuple[int, dict[ServiceKey, Assignment
         return int(block), {
             (str(namespace), str(name)): Assignment(
                 int(low) & 0xFFFF,
-                int(size),
+                int(port_count),
                 {port: int(number) & 0xFFFF for port, number in substitutes.items()},
                 {port: str(why) for port, why in ceded.items()},
             )
-            for namespace, name, low, size, substitutes, ceded in rows
+            for namespace, name, low, port_count, substitutes, ceded in rows
         }
     except (TypeError, AttributeError, OverflowError, RecursionError) as error:
         raise ValueError(str(error)) from None
 
 
 class LoopbackAddresses:
-    """Hands out the addresses in 127.<block>.0.0/16 to Services. Bound: 512 ports in all."""
+    """Allocates the addresses in 127.<block>.0.0/16 to Services, for at most PORTS_MAX ports in total."""
 
     def __init__(self, block: int, assignments: dict[ServiceKey, Assignment]) -> None:
         self._block = block
         self._assignments = assignments
+        # The last two bytes of the allocated addresses. 0 is reserved for `_probe_bind`.
         self._used = {0, *(each.low for each in assignments.values())}
-        self.room = PORTS_MAX - sum(each.size for each in assignments.values())
+        # How many more ports may be served.
+        self.free_ports = PORTS_MAX - sum(each.port_count for each in assignments.values())
 
     def dump(self) -> bytes:
-        """Encodes the block's number and the assignments, for the next agent."""
+        """Encodes the block's number and the assignments, so that the agent finds them after a restart."""
         rows = [(*key, *astuple(each)) for key, each in sorted(self._assignments.items())]
         return json.dumps([self._block, rows]).encode()
 
     def release(self, key: ServiceKey) -> None:
-        """Takes a Service's address back, if it has one."""
+        """Frees a Service's address, if it has one."""
         if (assignment := self._assignments.pop(key, None)) is not None:
             self._used.discard(assignment.low)
-            self.room += assignment.size
+            self.free_ports += assignment.port_count
 
     def plan(
         self,
@@ -103,9 +111,9 @@ class LoopbackAddresses:
         slices: Collection[discovery.EndpointSlice],
         awaited: Collection[ProxyPort],
     ) -> Plan | None:
-        """Decides where a Service is served, or returns None if there is no room for its ports.
+        """Decides where a Service is served, or returns None if its ports would exceed PORTS_MAX.
 
-        `awaited` has the places where pods of this machine are about to listen.
+        `awaited` has the places at which pods of this machine are about to listen.
         """
         ports = {f"{port.port}/{port.protocol or 'TCP'}": port for port in proxied_ports(service)}
         assignment = self._assign(service, ports)
@@ -114,66 +122,76 @@ class LoopbackAddresses:
         plan = Plan(self._host(assignment.low))
         for name, port in ports.items():
             own = ProxyPort(port.port, port.protocol or "TCP", plan.host)
-            error = self._error(own)
-            pods = _local_endpoints_on(own, slices)
+            error = self._probe_bind(own)
+            pod_hosts = _local_endpoints_on(own, slices)
             if error == errno.EACCES:
                 assignment.ceded[name] = "only root may listen on it"
             elif (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE:
-                # Every cluster has this Service, whether or not its owner needs it.
+                # Every cluster has default/kubernetes, so port 443 would be taken on every machine.
                 assignment.ceded[name] = "the machine's web server may need it"
-            elif pods:
-                # If one of them listens at 0.0.0.0, it answers at the Service's address by itself.
+            elif pod_hosts:
+                # The Service's own pods use the port. A pod that listens at 0.0.0.0 also answers at the
+                # Service's loopback address, without the proxy.
                 assignment.ceded.pop(name, None)
             elif error == errno.EADDRINUSE:
                 assignment.ceded[name] = "another program listens on it at every address"
             if name in assignment.ceded:
                 if name not in assignment.substitutes:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
-                    assignment.substitutes[name] = self._substitute(own, taken)
-            # Before there is an endpoint, nobody knows whether the Service's own pods need the port. But
-            # the pods of a Service that sleeps start only after a connection.
+                    assignment.substitutes[name] = self._choose_substitute(own, taken)
+            # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
+            # proxy does not take it. A Service that can scale to zero is an exception: only a connection
+            # starts its pods.
             elif error != errno.EADDRINUSE and (any(each.endpoints for each in slices) or wakes(slices)):
-                pods |= {place.host for place in awaited if place[:2] == own[:2]}
-                if pods and errno.EADDRINUSE not in {bind_error(host, *own[:2]) for host in pods}:
-                    plan.waits = True
+                pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
+                # Leave the port free until a pod that needs it has bound it.
+                bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}
+                if pod_hosts and errno.EADDRINUSE not in bind_errors:
+                    plan.waits_for_pod = True
                 else:
                     plan.listen.append((own, port))
-            told = own._replace(port=assignment.substitutes.get(name, own.port))
-            plan.told.append((told, port))
-            if told != own:
-                plan.listen.append((told, port))
+            advertised = own._replace(port=assignment.substitutes.get(name, own.port))
+            plan.told.append((advertised, port))
+            if advertised != own:
+                plan.listen.append((advertised, port))
         plan.ceded = dict(assignment.ceded)
         return plan
 
     def _assign(self, service: core.Service, ports: dict[str, core.ServicePort]) -> Assignment | None:
+        """Creates or updates a Service's assignment. Returns None, and frees it, if the ports do not fit."""
         key = (service.metadata.namespace, service.metadata.name)
         before = self._assignments.get(key)
         self.release(key)
-        if len(ports) > self.room:
+        if len(ports) > self.free_ports:
             return None
-        found = before or Assignment(_low_bytes(service))
-        while found.low in self._used:
-            found.low = (found.low + 1) & 0xFFFF
-        own = {port.port for port in ports.values()}
-        found.size = len(ports)
-        found.substitutes = {
-            n: port for n, port in found.substitutes.items() if n in ports and port not in own
+        assignment = before or Assignment(_preferred_low_bytes(service))
+        while assignment.low in self._used:
+            assignment.low = (assignment.low + 1) & 0xFFFF
+        own_numbers = {port.port for port in ports.values()}
+        assignment.port_count = len(ports)
+        assignment.substitutes = {
+            name: number
+            for name, number in assignment.substitutes.items()
+            if name in ports and number not in own_numbers
         }
-        found.ceded = {name: why for name, why in found.ceded.items() if name in ports}
-        self._assignments[key] = found
-        self._used.add(found.low)
-        self.room -= found.size
-        return found
+        assignment.ceded = {name: why for name, why in assignment.ceded.items() if name in ports}
+        self._assignments[key] = assignment
+        self._used.add(assignment.low)
+        self.free_ports -= assignment.port_count
+        return assignment
 
-    def _substitute(self, own: ProxyPort, taken: set[int]) -> int:
-        first = own.port % 1000
-        numbers = (number for number in _SUBSTITUTES[first:] if number not in taken)
-        return next((n for n in numbers if not self._error(own._replace(port=n))), _SUBSTITUTES[first])
+    def _choose_substitute(self, own: ProxyPort, taken: set[int]) -> int:
+        """Returns the first free substitute from the one that ends in the same three digits as the port."""
+        candidates = _SUBSTITUTES[own.port % 1000 :]
+        for number in candidates:
+            if number not in taken and not self._probe_bind(own._replace(port=number)):
+                return number
+        return candidates[0]
 
-    def _error(self, place: ProxyPort) -> int:
+    def _probe_bind(self, place: ProxyPort) -> int:
         """Returns the errno that keeps the proxy from binding a port, or 0.
 
-        It tries the block's first address, which no Service has.
+        It tries the block's first address, which no Service has, so the proxy's own sockets do not interfere.
         """
         return bind_error(self._host(0), place.port, place.protocol)
 
@@ -181,11 +199,17 @@ class LoopbackAddresses:
         return f"127.{self._block}.{low >> 8}.{low & 0xFF}"
 
 
-def _low_bytes(service: core.Service) -> int:
+def is_same_port(one: Place, other: Place) -> bool:
+    """Returns whether two places have the same port number and protocol, at whatever addresses."""
+    return one.port == other.port and one.protocol == other.protocol
+
+
+def _preferred_low_bytes(service: core.Service) -> int:
+    """Returns the last two bytes of the cluster IP, or of a hash of the name if there is no cluster IP."""
     try:
         return int(ip_address(service.spec.clusterIP)) & 0xFFFF
     except ValueError:
-        # A master of version 0.3.0 gives no cluster IPs.
+        # The Service is headless, or comes from a master of version 0.3.0, which allocates no cluster IPs.
         return zlib.crc32(f"{service.metadata.namespace}/{service.metadata.name}".encode()) & 0xFFFF
 
 
@@ -195,7 +219,7 @@ def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointS
         host
         for slice_ in slices
         if slice_.addressType != "FQDN"
-        if any((port.port, port.protocol or "TCP") == place[:2] for port in slice_.ports)
+        if any((port.port, port.protocol or "TCP") == (place.port, place.protocol) for port in slice_.ports)
         for endpoint in slice_.endpoints
         for host in endpoint.addresses[:1]
     }

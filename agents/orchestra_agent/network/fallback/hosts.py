@@ -1,4 +1,7 @@
-"""The names of Services as lines of a pod's /etc/hosts. Pure."""
+"""Formats the names of Services as lines of a pod's /etc/hosts, on nodes that serve no cluster DNS.
+
+`services.py` collects the entries, and `hosts_files.py` writes the files. This module does no I/O.
+"""
 
 import re
 from collections.abc import Iterable
@@ -20,7 +23,7 @@ class Name(NamedTuple):
 
 
 def wants_names(pod: core.Pod) -> bool:
-    """Whether the pod's dnsPolicy asks for the cluster's names."""
+    """Returns whether the pod's dnsPolicy asks for the names of the cluster's Services."""
     policy = pod.spec.dnsPolicy or "ClusterFirst"
     return policy == "ClusterFirstWithHostNet" or (policy == "ClusterFirst" and not pod.spec.hostNetwork)
 
@@ -28,40 +31,51 @@ def wants_names(pod: core.Pod) -> bool:
 def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> list[Name]:
     """Returns the names of a headless Service and of its ready pods."""
     meta = service.metadata
-    found = set()
-    for endpoint in (each for slice_ in slices if slice_.addressType != "FQDN" for each in slice_.endpoints):
-        if endpoint.addresses and is_ready(endpoint):
-            found.add(Name(endpoint.addresses[0], meta.name, meta.namespace))
-            if endpoint.hostname:
-                found.add(Name(endpoint.addresses[0], f"{endpoint.hostname}.{meta.name}", meta.namespace))
-    return sorted(found)
+    entries = set()
+    for slice_ in slices:
+        if slice_.addressType == "FQDN":
+            continue
+        for endpoint in slice_.endpoints:
+            if endpoint.addresses and is_ready(endpoint):
+                entries.add(Name(endpoint.addresses[0], meta.name, meta.namespace))
+                if endpoint.hostname:
+                    entries.add(
+                        Name(endpoint.addresses[0], f"{endpoint.hostname}.{meta.name}", meta.namespace)
+                    )
+    return sorted(entries)
 
 
 def with_names(text: str, names: Iterable[Name], namespace: str, domain: str) -> str:
     """Returns the text of a hosts file with these names of Services in place of the earlier ones.
 
-    `namespace` is the pod's, whose Services also get their short names. The file is written in place while
-    programs read it piece by piece. So a line that stays keeps its offset, and one that goes leaves blank
-    lines, which a later call fills.
+    `namespace` is the pod's namespace, whose Services also get their short names. The file is rewritten in
+    place while programs may be reading it in chunks. So an unchanged line keeps its offset, and a removed
+    line is overwritten with as many newlines as it had characters. A later call fills such gaps with new
+    lines.
     """
-    head, _, before = text.partition(_HEADING)
-    # The pod's host name and hostAliases win, as they do over DNS.
+    head, _, old_section = text.partition(_HEADING)
+    # The pod's host name and hostAliases, above the heading, take precedence, as they do over DNS.
     taken = {word for line in head.splitlines() for word in line.partition("#")[0].split()[1:]}
     wanted = dict.fromkeys(_line(name, namespace, domain, taken) for name in names)
-    parts = re.findall(r"[^\n]+\n?|\n+", before)
+    # Each part is either a line, or a gap that consists of newlines.
+    parts = re.findall(r"[^\n]+\n?|\n+", old_section)
     present = set(parts)
-    new = [line for line in reversed(wanted) if line not in present]
-    written = []
+    # The lines to add, as a stack with the first line on top.
+    to_add = [line for line in reversed(wanted) if line not in present]
+    output = []
     for part in parts:
-        room = len(part)
-        while part[0] == "\n" and new and len(new[-1]) <= room:
-            room -= len(new[-1])
-            written.append(new.pop())
-        written.append(part if part in wanted else "\n" * room)
-    return "".join([head, _HEADING, *written, *reversed(new)]).rstrip("\n") + "\n"
+        is_gap = part[0] == "\n"
+        length_left = len(part)
+        while is_gap and to_add and len(to_add[-1]) <= length_left:
+            length_left -= len(to_add[-1])
+            output.append(to_add.pop())
+        output.append(part if part in wanted else "\n" * length_left)
+    return "".join([head, _HEADING, *output, *reversed(to_add)]).rstrip("\n") + "\n"
 
 
-def _line(name: Name, namespace: str, domain: str, taken: set[str]) -> str:
-    full = f"{name.name}.{name.namespace}"
-    forms = [f"{full}.svc.{domain}", f"{full}.svc", full, *[name.name] * (name.namespace == namespace)]
-    return f"{name.address}\t{' '.join(form for form in forms if form not in taken)}\n"
+def _line(entry: Name, pod_namespace: str, domain: str, taken: set[str]) -> str:
+    qualified = f"{entry.name}.{entry.namespace}"
+    forms = [f"{qualified}.svc.{domain}", f"{qualified}.svc", qualified]
+    if entry.namespace == pod_namespace:
+        forms.append(entry.name)
+    return f"{entry.address}\t{' '.join(form for form in forms if form not in taken)}\n"

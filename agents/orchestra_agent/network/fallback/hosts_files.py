@@ -1,4 +1,8 @@
-"""Keeps the names of Services in the /etc/hosts of running pods."""
+"""Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
+
+This applies to pods that share the machine's network because the node cannot give them addresses of their
+own. `loader.py` runs it, and `services.py` provides the names.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -13,15 +17,15 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 log = get_logger("agent.proxy")
 
 _FILE_BYTES_MAX: Final = 4 << 20
-# Changes that follow one within this time are written together.
+# The pause after writing all files. Changes during the pause are written together.
 _BATCH_WAIT_S: Final = 0.1
 
 
 class HostsFiles:
     """Rewrites the /etc/hosts of the node's pods whenever the names of Services change.
 
-    `open_file` takes a pod's uid and a path. It returns a descriptor, or None if the pod has no such file of
-    its own.
+    `open_file` takes a pod's uid and a path inside the pod. It returns a file descriptor, or None if the pod
+    has no private copy of that file. `domain` returns the cluster's DNS domain.
     """
 
     def __init__(

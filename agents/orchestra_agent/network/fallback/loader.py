@@ -1,4 +1,9 @@
-"""Switches the fallback on while the node has no pod network. Nodes that have one do not load its code."""
+"""Starts and stops the fallback, which serves Services to pods that share the machine's network.
+
+The fallback gives Services loopback addresses (`services.py`), and writes their names into the pods'
+/etc/hosts (`hosts_files.py`). `node_network.py` turns it on wherever the nftables rules of a pod network do
+not serve the machine's own network. Those two modules are imported only then.
+"""
 
 import asyncio
 import os
@@ -41,20 +46,27 @@ class Fallback:
         self._pods = pods
         self._record = record
         self._save = save
+        # The arguments of `restore`.
         self._stored = b""
         self._idle = True
+        # The cluster's DNS domain.
         self._domain = ""
+        # Both are None exactly while the fallback is off.
         self._services: LoopbackServices | None = None
         self._files: HostsFiles | None = None
+        # Set when the fallback is turned on or off, so that `run` restarts its tasks.
         self._switched = asyncio.Event()
 
     def restore(self, stored: bytes, *, idle: bool) -> None:
-        """Takes what the previous agent has saved. Call it before `turn_on`."""
+        """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
+
+        `idle` means that no container is running, so that the Services' ports may be chosen again.
+        """
         self._stored = stored
         self._idle = idle
 
     def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
-        """Starts the fallback, or tells a running one of changes. The caller must then `sync` the proxy."""
+        """Starts the fallback, or updates its nodes and domain. The caller must then `sync` the proxy."""
         from orchestra_agent.network.fallback.hosts_files import HostsFiles
         from orchestra_agent.network.fallback.services import LoopbackServices
 
@@ -96,10 +108,10 @@ class Fallback:
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Where pods find the ports of a Service."""
+        """Returns the loopback address and port at which pods reach each port of a Service."""
         return self._services.places(service) if self._services is not None else []
 
     async def write_names(self, pod: core.Pod) -> None:
-        """Puts the Services into the /etc/hosts of a sandbox that was just opened."""
+        """Writes the Services' names into the /etc/hosts of a pod whose sandbox was just created."""
         if self._files is not None:
             await self._files.write(pod)

@@ -1,8 +1,12 @@
 """Reserves an agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
-A block is reserved by an abstract Unix socket, which ends with the process. While anything listens on a port
-at one address, no program can listen on it at 0.0.0.0. So before a pod with a fixed port starts, its agent
-connects to these sockets and asks every agent of the machine to give the port up.
+On a node without a pod network, the agent's proxy serves Services at addresses in this block. Several agents
+may run on one machine, so each reserves its block by binding an abstract Unix socket, which the kernel
+releases when the process ends.
+
+While the proxy listens on a port at any address, no program can bind that port at 0.0.0.0. So before a pod
+with a fixed port starts, its agent connects to the Unix sockets of all agents on the machine, including its
+own, and sends "PORT PROTOCOL HOST". Each agent stops listening on that port, and then closes the connection.
 """
 
 import asyncio
@@ -20,18 +24,19 @@ from orchestra_agent.network.services.endpoints import ProxyPort
 
 log = get_logger("agent.proxy")
 
-_ANSWER_S: Final = 2.0
+_TIMEOUT_S: Final = 2.0
 _REQUEST_BYTES: Final = 128
 
 
 class Block:
-    """A reservation of the block with the number `wanted`, or of the next free one. Raises: OSError."""
+    """The reservation of the block numbered `wanted`, or else of the next free one. Raises: OSError."""
 
     def __init__(self, wanted: int) -> None:
         self._socket = _unix_socket()
+        # Start at the wanted number, and wrap around.
         for number in sorted(LOOPBACK_BLOCKS, key=lambda number: number < wanted):
             try:
-                self._socket.bind(_name(number))
+                self._socket.bind(_socket_name(number))
             except OSError:
                 continue
             self._socket.listen()
@@ -39,57 +44,63 @@ class Block:
             return
         self.close()
         raise OSError(
-            errno.EADDRINUSE, f"{len(LOOPBACK_BLOCKS)} other agents on this machine have all blocks"
+            errno.EADDRINUSE,
+            f"other agents on this machine have reserved all {len(LOOPBACK_BLOCKS)} loopback blocks",
         )
 
-    async def serve(self, leave: Callable[[ProxyPort], Awaitable[None]]) -> None:
-        """Calls `leave` with each place where a pod is about to listen. It runs until it is cancelled."""
+    async def serve(self, free_port: Callable[[ProxyPort], Awaitable[None]]) -> None:
+        """Calls `free_port` with each address and port that a pod asks for. Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
             # The loop waits on a copy of the socket, because `close` may be called meanwhile.
             with self._socket.dup() as listening:
                 peer, _ = await loop.sock_accept(listening)
             with peer:
-                _, user, _ = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-                # Requests of other users are ignored: they could take the port, and with it the Service's
-                # clients.
-                if user not in (0, os.geteuid()):
+                # The credentials are a struct ucred: pid, uid and gid.
+                _, uid, _ = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+                # Requests from other users are ignored: such a user could then bind the port, and receive the
+                # connections of the Service's clients.
+                if uid not in (0, os.geteuid()):
                     continue
                 try:
-                    async with asyncio.timeout(_ANSWER_S):
+                    async with asyncio.timeout(_TIMEOUT_S):
                         port, protocol, host = (await loop.sock_recv(peer, _REQUEST_BYTES)).decode().split()
                     place = ProxyPort(int(port), protocol, str(ip_address(host)))
                 except (OSError, ValueError) as error:
                     log.warning("cannot read which port another agent needs", why=error)
                 else:
-                    await leave(place)
+                    await free_port(place)
 
     def close(self) -> None:
-        """Gives the block back."""
+        """Releases the block."""
         self._socket.close()
 
 
 async def make_way(place: ProxyPort) -> None:
-    """Asks all agents of the machine to stop listening on a port, and waits until they have. Bound: 2 s."""
+    """Asks all agents on the machine to stop listening on a port, and waits up to 2 s until they have."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + _ANSWER_S
+    deadline = loop.time() + _TIMEOUT_S
     for number in LOOPBACK_BLOCKS:
         with _unix_socket() as peer:
-            if peer.connect_ex(_name(number)):
+            if peer.connect_ex(_socket_name(number)):
                 continue
             try:
                 peer.send(f"{place.port} {place.protocol} {place.host}".encode())
-                async with asyncio.timeout_at(until):
+                async with asyncio.timeout_at(deadline):
                     await loop.sock_recv(peer, 1)
             except OSError as error:
-                log.info("another agent keeps its ports", addresses=f"127.{number}.0.0/16", why=repr(error))
+                log.info(
+                    "an agent did not confirm that it freed a port",
+                    addresses=f"127.{number}.0.0/16",
+                    why=repr(error),
+                )
 
 
-def _name(number: int) -> str:
+def _socket_name(number: int) -> str:
     return f"\0orchestra-services-{number}"
 
 
 def _unix_socket() -> socket.socket:
-    made = socket.socket(socket.AF_UNIX)
-    made.setblocking(False)
-    return made
+    unix_socket = socket.socket(socket.AF_UNIX)
+    unix_socket.setblocking(False)
+    return unix_socket

@@ -1,4 +1,9 @@
-"""Lets a node without routes to pod addresses reach the pods of other nodes, through node ports. Pure."""
+"""Lets a node that has no routes to pod addresses reach the pods of other nodes, through their node ports.
+
+In a mixed cluster, some nodes give pods addresses from a pod CIDR, and others have no pod network. On a node
+of the second kind, the userspace proxy (`services.py`) and the ingress proxy replace such an endpoint by the
+Service's node port at the endpoint's node. That replacement is called a *detour*. This module does no I/O.
+"""
 
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -8,52 +13,56 @@ from orchestra_agent.network.services.endpoints import Address
 
 
 class Detours:
-    """Knows which other node each pod address belongs to, and sends connections to that node instead.
+    """Maps pod addresses that this node cannot reach to the addresses of the nodes that have them.
 
-    `nodes` are all nodes that have ranges, and `own` is this node's name. `reaches` takes a node's
-    address, and says whether its pods need no detour.
+    `nodes` are all nodes that have pod CIDRs, and `own_name` is this node's name. `reaches` takes a node's
+    address, and returns whether that node's pods can be reached directly.
     """
 
     def __init__(
         self,
         nodes: Iterable[wire.NodeNetwork] = (),
-        own: str = "",
+        own_name: str = "",
         *,
         reaches: Callable[[str], bool] = lambda node: False,
     ) -> None:
-        self._owners: dict[IPv4Network | IPv6Network, str] = {}
-        self._nodes: set[str] = set()
+        # The unreachable pod CIDRs, each with the address of its node, which is "" if that is unknown.
+        self._node_by_cidr: dict[IPv4Network | IPv6Network, str] = {}
+        self._node_addresses: set[str] = set()
         for node in nodes:
-            self._nodes.add(node.address)
-            if node.name != own and not reaches(node.address):
-                self._owners |= dict.fromkeys(map(ip_network, node.pod_cidrs), node.address)
-        self._sizes = {(network.version, network.prefixlen) for network in self._owners}
+            self._node_addresses.add(node.address)
+            if node.name != own_name and not reaches(node.address):
+                self._node_by_cidr |= dict.fromkeys(map(ip_network, node.pod_cidrs), node.address)
+        # The distinct (IP version, prefix length) pairs. An address is looked up once for each.
+        self._prefix_lengths = {(network.version, network.prefixlen) for network in self._node_by_cidr}
 
     def node_of(self, host: str) -> str | None:
-        """Returns the address of the other node whose range has `host`, or None if no detour is needed."""
-        # A node's own address may lie in a range: that is one reason to have no pod network.
-        if host in self._nodes:
+        """Returns the address of the node whose pod CIDR contains `host`, or None if no detour is needed."""
+        # A node's own address may lie in a pod CIDR. Such an overlap is one reason to have no pod network.
+        if host in self._node_addresses:
             return None
         try:
             ip = ip_address(host)
         except ValueError:
             # An EndpointSlice of the type FQDN has names.
             return None
-        ranges = (
-            ip_network((ip, size), strict=False) for version, size in self._sizes if version == ip.version
+        candidates = (
+            ip_network((ip, length), strict=False)
+            for version, length in self._prefix_lengths
+            if version == ip.version
         )
-        return next((self._owners[each] for each in ranges if each in self._owners), None)
+        return next((self._node_by_cidr[cidr] for cidr in candidates if cidr in self._node_by_cidr), None)
 
     def reachable(self, endpoints: Iterable[Address], node_port: int) -> frozenset[Address]:
-        """Replaces each endpoint in another node's range by the node port of that node.
+        """Replaces each endpoint in an unreachable pod CIDR by the node port at the endpoint's node.
 
         If `node_port` is 0, such endpoints are left out.
         """
-        found = set()
+        reachable = set()
         for endpoint in endpoints:
             node = self.node_of(endpoint.host)
             if node is None:
-                found.add(endpoint)
+                reachable.add(endpoint)
             elif node and node_port:
-                found.add(Address(node, node_port))
-        return frozenset(found)
+                reachable.add(Address(node, node_port))
+        return frozenset(reachable)

@@ -1,4 +1,12 @@
-"""Serves every Service at a loopback address, through the proxy, and says in events where."""
+"""Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
+
+`loader.py` starts this on a node without a pod network, and on an ordinary user's node, whose pod network is
+*hidden* in a separate network namespace (`netns.node.ranges` has its addresses). The module computes the
+proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
+
+A `Place` is a (port, protocol, host) to listen at, and a `Route` is a place with its endpoints. A Service's
+*plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the proxy listens.
+"""
 
 import asyncio
 import itertools
@@ -17,6 +25,7 @@ from orchestra_agent.network.fallback.addresses import (
     LoopbackAddresses,
     Plan,
     decode_assignments,
+    is_same_port,
 )
 from orchestra_agent.network.fallback.hosts import Name, headless_names
 from orchestra_agent.network.fallback.loopback_block import Block
@@ -33,30 +42,33 @@ from orchestra_agent.network.services.endpoints import (
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
-# How long a pod has to listen on a port that was left to it, and how often the agent looks.
+# How long a port is kept free for a pod that has asked for it, and how often to check whether the pod has
+# bound it.
 _AWAITED_S: Final = 60.0
-_LOOK_S: Final = 0.25
+_POLL_INTERVAL_S: Final = 0.25
 _HEADLESS_NAMES_MAX: Final = 1024
+# The messages of Events. Each continues the sentence "node NAME has no pod network: it ...".
 _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and has no room for this Service"
-_LEFT_OUT: Final = (
+_ENDPOINTS_UNREACHABLE: Final = (
     "cannot reach the pods that have addresses of their own. Give the Service the type NodePort"
 )
-_UNSEEN: Final = (
-    "cannot see the use of this Service, whose pod listens on the Service's own port at every address. So "
-    "the pods never sleep. Have them listen on another port"
+_PROXY_BYPASSED: Final = (
+    "cannot tell whether this Service is in use, because a pod listens on the Service's own port at every "
+    "address. So the pods never sleep. Have them listen on another port"
 )
-_DEAF: Final = (
-    "has left a port of this Service to a pod that does not listen on it. So the pods never sleep. Check the "
-    "Service's targetPort"
+_POD_NOT_LISTENING: Final = (
+    "has freed a port of this Service for a pod that does not listen on it. So the pods never sleep. Check "
+    "the Service's targetPort"
 )
 
 
 class LoopbackServices:
     """Supplies the proxy's routes on a node without a pod network, until `close`.
 
-    `seed` chooses the block of addresses, and differs between the agents of a machine. `stored` is what an
-    earlier agent gave to `save`. `idle` says that no container runs, so that none knows a port and the ports
-    may be chosen again. Raises: OSError.
+    `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
+    `stored` is that state from before the agent's restart. Without it, `seed` chooses the block of loopback
+    addresses; the seed differs between the agents of a machine. `idle` means that no container is running, so
+    that none relies on a port, and ports may be chosen again. Raises: OSError.
     """
 
     def __init__(
@@ -75,86 +87,102 @@ class LoopbackServices:
         self._node = node
         self._record = record
         self._save = save
-        number, kept = (
-            decode_assignments(stored)
-            if stored
-            else (LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)], {})
-        )
+        if stored:
+            block_number, assignments = decode_assignments(stored)
+        else:
+            block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
+            assignments = {}
         if idle:
-            kept = {key: Assignment(each.low, each.size) for key, each in kept.items()}
-        self._block = Block(number)
-        self._addresses = LoopbackAddresses(self._block.number, kept)
+            assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
+        self._block = Block(block_number)
+        self._addresses = LoopbackAddresses(self._block.number, assignments)
         self._detours = Detours()
+        # This node's topology zone.
         self._zone = ""
+        # The Services that have a loopback address.
         self._plans: dict[ServiceKey, Plan] = {}
+        # The /etc/hosts entries of each headless Service that has any.
         self._headless: dict[ServiceKey, list[Name]] = {}
+        # An ordered set of the Services that need an address but would exceed PORTS_MAX. None is in `_plans`.
         self._without_room: dict[ServiceKey, None] = {}
-        # The places that are left to pods, each with the loop time until which it is.
+        # The places at which pods are about to listen, each with the event loop time until which it is kept
+        # free.
         self._awaited: dict[ProxyPort, float] = {}
-        # The message of the last event, by Service and reason.
-        self._said: dict[tuple[ServiceKey, str], str] = {}
-        self._wake = asyncio.Event()
-        # This event is set when the result of `names` has changed.
+        # The message of the last Event, by Service and reason.
+        self._last_messages: dict[tuple[ServiceKey, str], str] = {}
+        # Set when `_poll_awaited_ports` has work to do.
+        self._needs_poll = asyncio.Event()
+        # Set when the result of `names` has changed.
         self.names_changed = asyncio.Event()
         proxy.route_by(self._routes)
-        for key in kept:
+        # This frees the addresses of Services that were deleted while the agent was down.
+        for key in assignments:
             proxy.reroute(key)
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
-        """Takes the ranges of all nodes. The caller must then `sync` the proxy."""
-        self._detours = Detours(nodes, self._node, reaches=_is_reached)
+        """Applies the pod CIDRs and zones of all nodes. The caller must then `sync` the proxy."""
+        self._detours = Detours(nodes, self._node, reaches=_can_reach_pods_of)
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
         self._proxy.route_by(self._routes)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Where this machine's programs find the ports of a Service."""
+        """Returns the place at which programs on this machine reach each port of a Service."""
         key = (service.metadata.namespace, service.metadata.name)
         if key not in self._plans and key not in self._without_room:
             # A container may start before the proxy has seen the Service.
-            self._plan(key, service)
+            self._update_plan(key, service)
         return self._plans[key].told if key in self._plans else []
 
     def names(self) -> list[Name]:
-        """The names for /etc/hosts."""
-        headless = itertools.islice(itertools.chain(*self._headless.values()), _HEADLESS_NAMES_MAX)
-        return [*(Name(plan.host, key[1], key[0]) for key, plan in self._plans.items()), *headless]
+        """Returns the entries for pods' /etc/hosts."""
+        entries = [Name(plan.host, name, namespace) for (namespace, name), plan in self._plans.items()]
+        entries += itertools.islice(itertools.chain(*self._headless.values()), _HEADLESS_NAMES_MAX)
+        return entries
 
     async def run(self) -> None:
-        """Leaves ports to pods that need them, and takes them back where it can, until it is cancelled."""
-        await first_of(self._block.serve(self._leave), self._look_again())
+        """Frees ports for pods that need them, and takes them back when it can, until it is cancelled."""
+        await first_of(self._block.serve(self._free_port), self._poll_awaited_ports())
 
     def close(self) -> None:
-        """Withdraws the routes and gives the block back. The proxy's next `sync` closes the sockets."""
+        """Withdraws the routes and releases the block. The proxy's next `sync` closes the sockets."""
         self._proxy.route_by(None)
         self._block.close()
 
     # -- routes ----------------------------------------------------------------------------------
 
     def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
+        """Returns a Service's routes for the proxy, and updates its plan, names and Events on the way."""
         service = self._catalog.service(key)
         slices = self._catalog.slices(key)
-        self._plan(key, service)
+        self._update_plan(key, service)
         names = []
         routes = []
-        left_out = False
+        has_unreachable_endpoints = False
         why_awake = ""
         if service is not None:
             if service.spec.clusterIP == "None":
-                names = self._headless_names(key, headless_names(service, slices))
+                names = self._reachable_headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
-            # Connections that are held must outlast the moment in which their port is left to the new pod.
-            unserved = self._unserved(key) if self._catalog.scales_to_zero(key) else []
-            why_awake = self._why_awake(key, unserved)
+            # While a Service is scaled to zero, the proxy holds its connections. These must survive when
+            # their port is freed for the new pod, so the route stays although the proxy does not listen.
+            unserved = self._unserved_places(key) if self._catalog.scales_to_zero(key) else []
+            why_awake = self._why_cannot_sleep(key, unserved)
             served = {place for place, _ in places}
             places = places + unserved
             offline = self._catalog.offline
             direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
-                left_out |= not port.nodePort and reachable != route.addresses
+                if not port.nodePort and reachable != route.addresses:
+                    has_unreachable_endpoints = True
                 routes.append(replace(route, addresses=reachable, listens=route.proxy_port in served))
-        self._say(key, "Warning", "StaysAwake", why_awake)
-        self._say(key, "Warning", "EndpointsUnreachable", _LEFT_OUT if left_out else "")
+        self._record_once(key, "Warning", "StaysAwake", why_awake)
+        self._record_once(
+            key,
+            "Warning",
+            "EndpointsUnreachable",
+            _ENDPOINTS_UNREACHABLE if has_unreachable_endpoints else "",
+        )
         if names != self._headless.get(key, []):
             self.names_changed.set()
             self._headless[key] = names
@@ -162,86 +190,101 @@ class LoopbackServices:
                 del self._headless[key]
         return routes
 
-    def _unserved(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns the places that clients are told, but where the proxy does not listen."""
+    def _unserved_places(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
+        """Returns the places that are advertised to clients, but at which the proxy does not listen."""
         plan = self._plans.get(key)
         return [each for each in plan.told if each not in plan.listen] if plan else []
 
-    def _why_awake(self, key: ServiceKey, unserved: list[tuple[ProxyPort, core.ServicePort]]) -> str:
-        """Says why the proxy leaves a Service's ports unserved, unless a pod still has time to listen."""
+    def _why_cannot_sleep(self, key: ServiceKey, unserved: list[tuple[ProxyPort, core.ServicePort]]) -> str:
+        """Returns the Event's message if unserved ports keep a Service from scaling to zero, or else "".
+
+        The proxy cannot measure the use of a port on which it does not listen. That is not reported while a
+        pod still has time to bind the port.
+        """
         if not unserved:
             return ""
-        if not self._plans[key].waits:
-            return _UNSEEN
-        is_awaited = any(place[:2] == own[:2] for place in self._awaited for own, _ in unserved)
-        return "" if is_awaited else _DEAF
+        if not self._plans[key].waits_for_pod:
+            return _PROXY_BYPASSED
+        is_awaited = any(is_same_port(place, own) for place in self._awaited for own, _ in unserved)
+        return "" if is_awaited else _POD_NOT_LISTENING
 
-    def _headless_names(self, key: ServiceKey, listed: list[Name]) -> list[Name]:
-        """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""
+    def _reachable_headless_names(self, key: ServiceKey, entries: list[Name]) -> list[Name]:
+        """Returns the entries of a headless Service whose addresses programs on this machine can reach.
+
+        If the Service's only pod is in the hidden pod network, that pod's name gets the Service's loopback
+        address, where the proxy forwards to it. The Service's own name is then added by `names`.
+        """
         plan = self._plans.get(key)
-        if plan and len({each.address for each in listed}) == 1:
-            return [each._replace(address=plan.host) for each in listed if each.name != key[1]]
-        near = (each for each in listed if self._detours.node_of(each.address) is None)
-        return [each for each in near if not netns.pod_network.is_internal_address(each.address)]
+        _, service_name = key
+        if plan and len({each.address for each in entries}) == 1:
+            return [each._replace(address=plan.host) for each in entries if each.name != service_name]
+        direct = (each for each in entries if self._detours.node_of(each.address) is None)
+        return [each for each in direct if not netns.pod_network.is_internal_address(each.address)]
 
-    def _plan(self, key: ServiceKey, service: core.Service | None) -> None:
+    def _update_plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
         plan = None
-        room = self._addresses.room
+        free_ports_before = self._addresses.free_ports
         self._without_room.pop(key, None)
         if service is None or not _needs_address(service, self._catalog.slices(key)):
             self._addresses.release(key)
-        elif (plan := self._addresses.plan(service, self._catalog.slices(key), self._awaited)) is None:
-            self._without_room[key] = None
         else:
-            self._plans[key] = plan
-            if plan.waits:
-                self._wake.set()
-        if self._addresses.room > room:
-            for other in itertools.islice(self._without_room, self._addresses.room):
+            plan = self._addresses.plan(service, self._catalog.slices(key), self._awaited)
+            if plan is None:
+                self._without_room[key] = None
+            else:
+                self._plans[key] = plan
+                if plan.waits_for_pod:
+                    self._needs_poll.set()
+        if self._addresses.free_ports > free_ports_before:
+            for other in itertools.islice(self._without_room, self._addresses.free_ports):
                 self._proxy.reroute(other)
         if (before is None) != (plan is None):
             self.names_changed.set()
         if before != plan:
             self._save(self._addresses.dump)
-        self._say(key, "Warning", "TooManyServices", _NO_ROOM if key in self._without_room else "")
-        self._say(key, "Normal", "ServedOnLoopback", _describe(plan) if plan else "")
+        self._record_once(key, "Warning", "TooManyServices", _NO_ROOM if key in self._without_room else "")
+        self._record_once(key, "Normal", "ServedOnLoopback", _describe(plan) if plan else "")
 
-    def _say(self, key: ServiceKey, kind: str, reason: str, message: str) -> None:
-        """Records an event, unless it repeats the last one. An empty `message` only forgets the last one."""
-        before = self._said.pop((key, reason), "")
+    def _record_once(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
+        """Records an Event, unless it repeats the last one with this reason.
+
+        An empty `message` means that the condition is over, so that its next occurrence is recorded again.
+        """
+        before = self._last_messages.pop((key, reason), "")
         service = self._catalog.service(key)
         if message and service is not None:
-            self._said[key, reason] = message
+            self._last_messages[key, reason] = message
             if message != before:
-                lacks = (
-                    "keeps its pod network from the machine"
+                cause = (
+                    "hides its pod network from the machine"
                     if netns.pod_network.internal_ranges
                     else "has no pod network"
                 )
-                text = f"node {self._node} {lacks}: it {message}"
-                self._record(service, RecordEvent(kind, reason, text, ""))
+                text = f"node {self._node} {cause}: it {message}"
+                self._record(service, RecordEvent(event_type, reason, text, ""))
 
     # -- ports that pods need --------------------------------------------------------------------
 
-    async def _leave(self, place: ProxyPort) -> None:
+    async def _free_port(self, place: ProxyPort) -> None:
+        """Stops listening on a port number, at every loopback address, because a pod is about to bind it."""
         self._awaited[place] = asyncio.get_running_loop().time() + _AWAITED_S
-        self._wake.set()
-        await self._reroute(lambda plan: any(own[:2] == place[:2] for own, _ in plan.listen))
+        self._needs_poll.set()
+        await self._reroute(lambda plan: any(is_same_port(own, place) for own, _ in plan.listen))
 
-    async def _look_again(self) -> None:
-        """Plans the Services again that wait for a pod to listen on one of their ports.
+    async def _poll_awaited_ports(self) -> None:
+        """Recomputes the plans that wait for a pod to listen on one of their ports.
 
-        It polls, because the kernel does not tell when a program begins to listen.
+        This polls, because the kernel sends no notification when a program begins to listen.
         """
         while True:
             if not self._awaited:
-                await self._wake.wait()
-            await asyncio.sleep(_LOOK_S)
-            self._wake.clear()
+                await self._needs_poll.wait()
+            await asyncio.sleep(_POLL_INTERVAL_S)
+            self._needs_poll.clear()
             now = asyncio.get_running_loop().time()
             self._awaited = {place: until for place, until in self._awaited.items() if until > now}
-            await self._reroute(lambda plan: plan.waits)
+            await self._reroute(lambda plan: plan.waits_for_pod)
 
     async def _reroute(self, matches: Callable[[Plan], bool]) -> None:
         keys = [key for key, plan in self._plans.items() if matches(plan)]
@@ -251,15 +294,18 @@ class LoopbackServices:
             await self._proxy.sync()
 
 
-def _is_reached(node: str) -> bool:
-    """Whether the proxy reaches the pods of the node at this address, through a pod network that is apart."""
+def _can_reach_pods_of(node_address: str) -> bool:
+    """Returns whether the proxy can reach another node's pods through this node's hidden pod network.
+
+    That needs a tunnel to other machines, unless the other node runs on this machine.
+    """
     return bool(netns.pod_network.internal_ranges) and (
-        netns.pod_network.tunnel_source is not None or node.startswith("127.")
+        netns.pod_network.tunnel_source is not None or node_address.startswith("127.")
     )
 
 
 def _needs_address(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:
-    """A headless Service needs one only if its pods are in a network that is apart."""
+    """Returns whether a Service needs a loopback address. A headless one does only if its pods are hidden."""
     hosts = (host for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
     if service.spec.clusterIP == "None" and not any(map(netns.pod_network.is_internal_address, hosts)):
         return False

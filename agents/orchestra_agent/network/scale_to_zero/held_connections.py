@@ -1,4 +1,8 @@
-"""Holds the connections that a proxy has accepted for a Service that sleeps, until a pod listens.
+"""Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
+
+Such a Service is *asleep*, and *waking* it means asking the leading master to scale its workload up. The
+agent's userspace proxy and the ingress proxy's request holder both use this module. Each has one
+`HeldConnections`, and one gate for each port of a Service that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
 """
@@ -15,31 +19,38 @@ from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.scale_to_zero.listening import until_listening
 from orchestra_agent.network.scale_to_zero.waker import REPEAT_S
 
-# One Service whose pods never get ready must leave room for the others.
+# The limit for one Service is below the total, so that a Service whose pods never get ready cannot fill it.
 HELD_MAX: Final = 2048
 HELD_PER_SERVICE_MAX: Final = 1024
-# Connections pass in batches, because a pod's queue of connections to accept often has only 128 places.
+# Connections are released in batches, because a pod's listen backlog is often only 128.
 _BATCH = 50
 _BATCH_PAUSE_S = 0.01
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
 class HeldConnections:
-    """The held connections of one proxy. It bounds their number, and keeps asking to wake their Services."""
+    """The held connections of one proxy. It limits their number, and keeps waking their Services.
+
+    `wake` takes a Service as NAMESPACE/NAME. A connection is refused after it has been held for `hold_s`.
+    """
 
     def __init__(self, wake: Callable[[str], None], *, hold_s: float = HOLD_SECONDS) -> None:
         self.wake = wake
         self.hold_s = hold_s
-        # The gate and the socket of each connection, from the oldest on. Its future says whether it may pass.
+        # A held connection is identified by its *verdict*: a future whose result is whether it may continue.
+        # This maps each verdict to the connection's gate and file descriptor, oldest first. It is always the
+        # union of the gates' `waiting`.
         self._held: dict[asyncio.Future[bool], tuple[Gate, int]] = {}
+        # The number of held connections of each Service.
         self._counts: Counter[str] = Counter()
+        # The timer for `_tick`. It is set whenever connections are held.
         self._timer: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
         return len(self._held)
 
     async def wait(self, gate: "Gate", descriptor: int) -> bool:
-        """Waits until a gate releases a socket. Returns False if it is refused, or its client has gone."""
+        """Waits until the gate releases a socket. Returns False at a limit, or if its client has gone."""
         if not self._make_room(gate.service):
             return False
         loop = asyncio.get_running_loop()
@@ -47,7 +58,8 @@ class HeldConnections:
         self._held[verdict] = gate, descriptor
         self._counts[gate.service] += 1
         gate.waiting[verdict] = descriptor
-        self._timer = self._timer or loop.call_later(REPEAT_S, self._repeat)
+        if self._timer is None:
+            self._timer = loop.call_later(REPEAT_S, self._tick)
         expiry = loop.call_later(self.hold_s, self.decide, verdict, False)
         try:
             return await verdict
@@ -56,10 +68,10 @@ class HeldConnections:
             self.decide(verdict, False)
 
     def decide(self, verdict: "asyncio.Future[bool]", passes: bool) -> None:
-        """Ends the wait of a connection, unless it has ended."""
+        """Ends the wait of a connection with the result `passes`. Does nothing if the wait is over."""
         if (held := self._held.pop(verdict, None)) is None:
             return
-        gate = held[0]
+        gate, _ = held
         del gate.waiting[verdict]
         self._counts[gate.service] -= 1
         if not self._counts[gate.service]:
@@ -68,67 +80,83 @@ class HeldConnections:
             verdict.set_result(passes)
 
     def _make_room(self, service: str) -> bool:
-        """Returns whether one more connection fits, if need be in place of one whose client has closed.
+        """Returns whether one more connection fits. At a limit, it first evicts half-closed connections.
 
-        Such a client has probably given up. But TCP does not tell it from one that still awaits its answer.
+        A client that has closed its direction has probably given up. But TCP cannot distinguish it from a
+        client that still awaits its response, so it is evicted only when the room is needed.
         """
         if self._counts[service] >= HELD_PER_SERVICE_MAX:
-            rivals = {verdict: held[1] for verdict, held in self._held.items() if held[0].service == service}
+            candidates = {
+                verdict: fd for verdict, (gate, fd) in self._held.items() if gate.service == service
+            }
         elif len(self._held) >= HELD_MAX:
-            rivals = {verdict: held[1] for verdict, held in self._held.items()}
+            candidates = {verdict: fd for verdict, (_, fd) in self._held.items()}
         else:
             return True
-        ended = _with_events(rivals, select.POLLRDHUP)
-        for verdict in ended:
+        half_closed = _with_events(candidates, select.POLLRDHUP)
+        for verdict in half_closed:
             self.decide(verdict, False)
-        return bool(ended)
+        return bool(half_closed)
 
-    def _repeat(self) -> None:
+    def _tick(self) -> None:
+        """Drops abandoned connections, and asks again to wake each Service that still sleeps."""
         for gate in {gate for gate, _ in self._held.values()}:
-            gate.forget_the_gone()
+            gate.drop_abandoned()
             if gate.waiting and gate.is_asleep:
                 self.wake(gate.service)
-        self._timer = asyncio.get_running_loop().call_later(REPEAT_S, self._repeat) if self._held else None
+        self._timer = asyncio.get_running_loop().call_later(REPEAT_S, self._tick) if self._held else None
 
 
 class Gate:
-    """Where the connections to one port of the Service NAMESPACE/NAME wait.
+    """Holds the connections to one port of the Service NAMESPACE/NAME while no pod can accept them.
 
-    A pod without a readiness probe is ready before it listens. So while connections wait, the gate stays shut
-    until an endpoint no longer refuses, and then calls `opened`. `waits_for_half_closed` says that a client
-    which has closed its end may still want an answer.
+    A gate goes through four states, in this order. `is_asleep` implies `is_shut`, which implies `holds`.
+
+    1. `is_asleep`: the port has no endpoint, and a new connection wakes the Service.
+    2. `is_shut`: there are endpoints, but they still refuse connections, because a pod without a readiness
+       probe is ready before it listens. The gate probes them, and calls `opened` when one no longer refuses.
+    3. `holds`: the gate waits for the proxy to call `release`, once the proxy itself can reach the endpoints.
+    4. Open: connections bypass the gate.
+
+    `waits_for_half_closed` means that a client which has closed its direction may still want a response.
     """
 
     def __init__(
-        self, room: HeldConnections, service: str, opened: Callable[[], None], *, waits_for_half_closed: bool
+        self, held: HeldConnections, service: str, opened: Callable[[], None], *, waits_for_half_closed: bool
     ) -> None:
         self.service = service
-        self.is_asleep = self.is_shut = False
-        # Whether new connections must be given to `hold`. It stays true after `is_shut`, until `release`.
+        self.is_asleep = False
+        self.is_shut = False
+        # Whether the proxy must pass new connections to `hold`.
         self.holds = False
+        # The file descriptor of each held connection by its verdict, oldest first. HeldConnections maintains
+        # it.
         self.waiting: dict[asyncio.Future[bool], int] = {}
-        self._room = room
+        self._held = held
         self._opened = opened
-        self._ending = 0 if waits_for_half_closed else select.POLLRDHUP
+        # The poll events, besides those in _GONE, which show that a client has given up.
+        self._abandon_events = 0 if waits_for_half_closed else select.POLLRDHUP
         self._endpoints: Collection[tuple[str, int]] = ()
         self._sources: Collection[str] = ()
-        self._trying: asyncio.Task[None] | None = None
+        # The task that probes the endpoints. It exists only in state 2.
+        self._probe_task: asyncio.Task[None] | None = None
 
     def follow(
         self, is_asleep: bool, endpoints: Collection[tuple[str, int]], sources: Collection[str] = ()
     ) -> None:
-        """Takes the port's state. `sources` are the addresses from which the proxy connects to endpoints."""
+        """Applies the port's current state. `sources` are the IP addresses from which the proxy connects."""
         self.is_asleep = is_asleep
         self._endpoints = endpoints
         self._sources = sources
-        if is_asleep or not (self.is_shut and self.waiting and endpoints):
-            self._stop_trying()
+        needs_probe = not is_asleep and self.is_shut and self.waiting and endpoints
+        if not needs_probe:
+            self._stop_probing()
             self.is_shut = is_asleep
             self.holds |= is_asleep
-        elif self._trying is None:
-            self._trying = asyncio.create_task(self._open_when_listening())
+        elif self._probe_task is None:
+            self._probe_task = asyncio.create_task(self._open_when_listening())
         if is_asleep and self.waiting:
-            self._room.wake(self.service)
+            self._held.wake(self.service)
 
     async def hold(self, transport: asyncio.Transport) -> bool:
         """Wakes the Service and waits for `release`. Returns whether the connection may pass.
@@ -137,44 +165,44 @@ class Gate:
         """
         transport.pause_reading()
         if self.is_asleep:
-            self._room.wake(self.service)
-        return await self._room.wait(self, transport.get_extra_info("socket").fileno())
+            self._held.wake(self.service)
+        return await self._held.wait(self, transport.get_extra_info("socket").fileno())
 
     def release(self) -> None:
         """Lets the held connections pass, unless the gate is shut."""
         if self.holds and not self.is_shut:
             self.holds = False
-            self.forget_the_gone()
-            self._release_some()
+            self.drop_abandoned()
+            self._release_batch()
 
     def close(self) -> None:
-        """Lets all connections pass, because the port is gone or its Service no longer sleeps at all."""
+        """Lets all connections pass, because the port was removed or its Service can no longer sleep."""
         self.follow(False, ())
         self.release()
 
-    def forget_the_gone(self) -> None:
+    def drop_abandoned(self) -> None:
         """Ends the wait of the connections whose clients have given up."""
-        for verdict in _with_events(self.waiting, self._ending):
-            self._room.decide(verdict, False)
+        for verdict in _with_events(self.waiting, self._abandon_events):
+            self._held.decide(verdict, False)
 
-    def _release_some(self) -> None:
+    def _release_batch(self) -> None:
         if not self.holds:
             for verdict in list(itertools.islice(self.waiting, _BATCH)):
-                self._room.decide(verdict, True)
+                self._held.decide(verdict, True)
             if self.waiting:
-                asyncio.get_running_loop().call_later(_BATCH_PAUSE_S, self._release_some)
+                asyncio.get_running_loop().call_later(_BATCH_PAUSE_S, self._release_batch)
 
-    def _stop_trying(self) -> None:
-        if self._trying is not None:
-            self._trying.cancel()
-            self._trying = None
+    def _stop_probing(self) -> None:
+        if self._probe_task is not None:
+            self._probe_task.cancel()
+            self._probe_task = None
 
     async def _open_when_listening(self) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._room.hold_s):
+            async with asyncio.timeout(self._held.hold_s):
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut = False
-        self._trying = None
+        self._probe_task = None
         self._opened()
 
 
@@ -183,5 +211,5 @@ def _with_events(sockets: dict["asyncio.Future[bool]", int], events: int) -> lis
     poll = select.poll()
     for descriptor in sockets.values():
         poll.register(descriptor, events)
-    found = {descriptor for descriptor, happened in poll.poll(0) if happened & (events | _GONE)}
-    return [verdict for verdict, descriptor in sockets.items() if descriptor in found]
+    matching = {descriptor for descriptor, happened in poll.poll(0) if happened & (events | _GONE)}
+    return [verdict for verdict, descriptor in sockets.items() if descriptor in matching]

@@ -1,4 +1,9 @@
-"""The account of the packets that a node holds for sleeping Services, and their limits. Pure."""
+"""Bookkeeping and limits for the packets that a node holds for Services that are scaled to zero.
+
+The packets themselves wait in a netfilter queue in the kernel until the agent gives a *verdict* on each: drop
+it or let it continue. `packet_holder.py` does that, and uses this module to track them. A *frontend* is an IP
+address, protocol and port of a Service that clients connect to. This module does no I/O.
+"""
 
 from dataclasses import field
 from typing import Final, NamedTuple
@@ -18,89 +23,102 @@ _UDP: Final = PROTOCOL_NUMBERS["UDP"]
 
 
 class Packet(NamedTuple):
-    """The first packet of a connection, or a datagram, that the kernel keeps."""
+    """A packet in the kernel's queue: the first packet of a connection, or a UDP datagram."""
 
-    # The kernel's name for it.
+    # The packet's id in the queue, by which a verdict refers to it.
     number: int
     frontend: NatFrontend
     source: Ip
     source_port: int
+    # In bytes.
     size: int
-    # Whether it has arrived by a device, as opposed to being sent by a program of the node.
+    # Whether it arrived on a network device, as opposed to being sent by a program on the node.
     is_forwarded: bool
 
 
-@dataclass(slots=True)
-class _Line:
-    """The packets of one Service, oldest first, each with its deadline."""
+# Identifies a held packet: a datagram by its id, and a SYN by its connection, as (frontend, source, source
+# port).
+_PacketKey = int | tuple[Frontend, Ip, int]
 
-    packets: dict[object, tuple[Packet, float]] = field(default_factory=dict)
+
+@dataclass(slots=True)
+class _ServiceQueue:
+    """The held packets of one Service."""
+
+    # Each packet with the time at which it expires, oldest first.
+    packets: dict[_PacketKey, tuple[Packet, float]] = field(default_factory=dict)
+    # The sum of their sizes.
     size: int = 0
 
 
 class WaitingRoom:
-    """Decides which packets may wait. The caller gives a verdict on each packet that a method returns."""
+    """Tracks the held packets. The caller must give a verdict on each packet that a method returns."""
 
     def __init__(self) -> None:
-        self._lines: dict[ServiceKey, _Line] = {}
-        self._count = self._size = 0
+        # A Service has an entry only while it has packets.
+        self._queues: dict[ServiceKey, _ServiceQueue] = {}
+        # The number of packets, and the sum of their sizes, over all Services.
+        self._count = 0
+        self._size = 0
 
     def __contains__(self, service: ServiceKey) -> bool:
-        return service in self._lines
+        return service in self._queues
 
     def services(self) -> list[ServiceKey]:
         """Returns the Services for which packets wait."""
-        return list(self._lines)
+        return list(self._queues)
 
     def add(self, service: ServiceKey, packet: Packet, now: float) -> list[Packet]:
-        """Lets a packet wait if there is room. Returns the packets to drop, which may include this one.
+        """Holds a packet if the limits allow it. Returns the packets to drop, which may include this one.
 
-        A repeated SYN replaces the earlier one, which the kernel may have dropped meanwhile.
+        A retransmitted SYN replaces the earlier one, which the kernel may have dropped meanwhile. It inherits
+        the earlier one's deadline.
         """
-        line = self._lines.setdefault(service, _Line())
+        queue = self._queues.setdefault(service, _ServiceQueue())
         is_datagram = packet.frontend.protocol == _UDP
-        name = packet.number if is_datagram else (packet.frontend, packet.source, packet.source_port)
-        earlier, deadline = line.packets.get(name, (None, now + HOLD_SECONDS))
-        count, size = (1, packet.size) if earlier is None else (0, packet.size - earlier.size)
+        key = packet.number if is_datagram else (packet.frontend, packet.source, packet.source_port)
+        earlier, deadline = queue.packets.get(key, (None, now + HOLD_SECONDS))
+        added_count = 1 if earlier is None else 0
+        added_size = packet.size if earlier is None else packet.size - earlier.size
         if (
-            len(line.packets) + count > SERVICE_PACKETS_MAX
-            or line.size + size > SERVICE_BYTES_MAX
-            or self._count + count > PACKETS_MAX
-            or self._size + size > BYTES_MAX
+            len(queue.packets) + added_count > SERVICE_PACKETS_MAX
+            or queue.size + added_size > SERVICE_BYTES_MAX
+            or self._count + added_count > PACKETS_MAX
+            or self._size + added_size > BYTES_MAX
         ):
-            if not line.packets:
-                del self._lines[service]
+            if not queue.packets:
+                del self._queues[service]
             return [packet]
-        line.packets[name] = packet, deadline
-        line.size = line.size + size
-        self._size = self._size + size
-        self._count = self._count + count
+        queue.packets[key] = packet, deadline
+        queue.size += added_size
+        self._size += added_size
+        self._count += added_count
         return [] if earlier is None else [earlier]
 
     def frontends(self, service: ServiceKey) -> set[NatFrontend]:
         """Returns the frontends of a Service at which packets wait."""
-        return {packet.frontend for packet, _ in self._lines[service].packets.values()}
+        return {packet.frontend for packet, _ in self._queues[service].packets.values()}
 
     def take(self, service: ServiceKey, frontends: set[NatFrontend]) -> list[Packet]:
-        """Removes and returns the packets to some frontends of a Service, oldest first."""
-        waiting = self._lines[service].packets.items()
-        return self._remove(service, [name for name, (each, _) in waiting if each.frontend in frontends])
+        """Removes and returns a Service's packets to the given frontends, oldest first."""
+        waiting = self._queues[service].packets.items()
+        return self._remove(service, [key for key, (packet, _) in waiting if packet.frontend in frontends])
 
     def expire(self, now: float) -> list[Packet]:
         """Removes and returns the packets that have waited for too long."""
-        return [
-            packet
-            for service, line in list(self._lines.items())
-            for packet in self._remove(service, [name for name, (_, at) in line.packets.items() if at <= now])
-        ]
+        expired = []
+        for service, queue in list(self._queues.items()):
+            keys = [key for key, (_, deadline) in queue.packets.items() if deadline <= now]
+            expired += self._remove(service, keys)
+        return expired
 
-    def _remove(self, service: ServiceKey, names: list[object]) -> list[Packet]:
-        line = self._lines[service]
-        found = [line.packets.pop(name)[0] for name in names]
-        size = sum(each.size for each in found)
-        line.size = line.size - size
-        self._size = self._size - size
-        self._count = self._count - len(found)
-        if not line.packets:
-            del self._lines[service]
-        return found
+    def _remove(self, service: ServiceKey, keys: list[_PacketKey]) -> list[Packet]:
+        queue = self._queues[service]
+        removed = [queue.packets.pop(key)[0] for key in keys]
+        size = sum(packet.size for packet in removed)
+        queue.size -= size
+        self._size -= size
+        self._count -= len(removed)
+        if not queue.packets:
+            del self._queues[service]
+        return removed

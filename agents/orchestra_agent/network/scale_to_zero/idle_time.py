@@ -1,7 +1,13 @@
-"""Reads from the kernel for how long Services have been unused. It blocks, and raises OSError.
+"""Reads from the kernel how long Services have been idle, so that the master can scale them to zero.
 
-The set that network/netfilter/sleep_rules.py describes says when a connection last began or ended. Connection
-tracking says whether one is open. Source: linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
+`packet_holder.py` calls this in a thread, because it blocks. It raises OSError. There are two sources:
+
+- An nftables set has an element for each *frontend* (an IP address, protocol and port of a Service). The
+  element's timeout restarts whenever a connection begins or ends (`netfilter/sleep_rules.py`), so the time
+  that is left gives the time since the last use.
+- Connection tracking shows whether a TCP connection is still open.
+
+Source: linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
 """
 
 import socket
@@ -16,67 +22,75 @@ from orchestra_agent.network.netfilter import conntrack, nftables
 from orchestra_agent.network.netfilter.sleep_rules import USED_SECONDS, USED_SET
 from orchestra_agent.network.services.frontends import NatFrontend
 
-_KEY = _DATA = 1
-_EXPIRATION: Final = 5
-# A Service that was used so recently counts as in use, which spares the look at its many connections.
+_NFTA_SET_ELEM_KEY: Final = 1
+_NFTA_SET_ELEM_EXPIRATION: Final = 5
+_NFTA_DATA_VALUE: Final = 1
+# A Service that was used this recently counts as in use, which avoids listing its many connections.
 _BUSY_MS: Final = 100
 
 
 class Watched(NamedTuple):
-    """What the kernel knows a Service by."""
+    """The addresses by which a Service's traffic is recognized in the kernel."""
 
     frontends: Collection[NatFrontend]
-    # The addresses of its endpoints, ready or not. A tracked connection to another one is stale.
-    servers: Collection[str]
+    # The IP addresses of its endpoints, ready or not. A tracked connection to any other address is stale.
+    endpoint_ips: Collection[str]
 
 
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, Watched]) -> dict[str, int]:
-    """Returns for how long each Service has had no connection."""
+    """Returns for how long each Service has had no connection. `table` names the node's nftables table."""
     families = {family_of(each.ip) for watched in services.values() for each in watched.frontends}
     with Netlink(NETFILTER) as kernel:
-        found = _since_last_use(kernel, table, families, services)
-        quiet = {name: each for name, each in services.items() if found[name] >= _BUSY_MS}
-        connected = {name for family in families for name in _connected(kernel, family, quiet)}
-        # A connection may have ended between the two looks.
-        found = _since_last_use(kernel, table, families, services)
-    return found | dict.fromkeys(connected | (services.keys() - quiet.keys()), 0)
+        ages_ms = _ms_since_last_use(kernel, table, families, services)
+        quiet = {name: each for name, each in services.items() if ages_ms[name] >= _BUSY_MS}
+        connected = {name for family in families for name in _with_open_connections(kernel, family, quiet)}
+        # Read the set again, because a connection may have ended just before the connections were listed.
+        ages_ms = _ms_since_last_use(kernel, table, families, services)
+    in_use = connected | (services.keys() - quiet.keys())
+    return ages_ms | dict.fromkeys(in_use, 0)
 
 
-def _since_last_use(
+def _ms_since_last_use(
     kernel: Netlink, table: str, families: Collection[int], services: Mapping[str, Watched]
 ) -> dict[str, int]:
-    ages = {}
+    ages_ms = {}
     for family in families:
         for element in nftables.dump_set_elements(kernel, family, table, USED_SET):
-            left_ms = int.from_bytes(element.get(_EXPIRATION, b""), "big")
-            ages[decode_attributes(element[_KEY])[_DATA]] = max(0, USED_SECONDS * 1000 - left_ms)
+            left_ms = int.from_bytes(element.get(_NFTA_SET_ELEM_EXPIRATION, b""), "big")
+            key = decode_attributes(element[_NFTA_SET_ELEM_KEY])[_NFTA_DATA_VALUE]
+            ages_ms[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
-        # A missing element is about to be written.
-        name: min(ages.get(_key(each), 0) for each in watched.frontends)
+        # If a frontend has no element yet, the agent is about to add it. That counts as a use.
+        name: min(ages_ms.get(_element_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
     }
 
 
-def _key(frontend: NatFrontend) -> bytes:
+def _element_key(frontend: NatFrontend) -> bytes:
+    # nftables pads each part of a concatenated key to a multiple of four bytes.
     return frontend.ip.packed + struct.pack("!B3xH2x", frontend.protocol, frontend.port)
 
 
-def _connected(kernel: Netlink, family: int, services: Mapping[str, Watched]) -> Iterator[str]:
-    """Yields the Services that have open TCP connections. One listing serves all of them."""
-    names = {
+def _with_open_connections(kernel: Netlink, family: int, services: Mapping[str, Watched]) -> Iterator[str]:
+    """Yields the Services that have open TCP connections. It lists the tracked connections only once."""
+    service_by_destination = {
         (each.ip.packed, each.port): name
         for name, watched in services.items()
-        for each in (watched.frontends if watched.servers else ())
+        if watched.endpoint_ips
+        for each in watched.frontends
         if each.protocol == socket.IPPROTO_TCP and family_of(each.ip) == family
     }
-    found = set()
-    for entry in (
-        conntrack.dump_dnat_tcp_entries(kernel, family, {port for _, port in names}) if names else ()
+    if not service_by_destination:
+        return
+    yielded = set()
+    for entry in conntrack.dump_dnat_tcp_entries(
+        kernel, family, {port for _, port in service_by_destination}
     ):
-        name = names.get(conntrack.original_destination_of(entry))
-        if name is None or name in found or not conntrack.is_open(entry):
+        # Look up the original destination, before DNAT.
+        name = service_by_destination.get(conntrack.original_destination_of(entry))
+        if name is None or name in yielded or not conntrack.is_open(entry):
             continue
-        if conntrack.decode_entry(entry).reply_source.host in services[name].servers:
-            found.add(name)
+        if conntrack.decode_entry(entry).reply_source.host in services[name].endpoint_ips:
+            yielded.add(name)
             yield name

@@ -1,4 +1,8 @@
-"""Waits until a woken pod listens. A pod without a readiness probe is ready before it does."""
+"""Waits until a pod that was just scaled up from zero listens on its port.
+
+A pod without a readiness probe is ready before it listens, and would refuse the connections that were held
+for it. So `packet_holder.py` and `held_connections.py` probe it with connections of their own first.
+"""
 
 import asyncio
 import contextlib
@@ -9,37 +13,49 @@ from typing import Final
 
 from orchestra_agent.network.kernel import netns
 
-# The shortest and the longest pause between two tries of a pod that does not listen yet.
-_HASTE_S = 0.002
-_PAUSE_S = 0.1
-_CONNECT_S: Final = 0.3
+# The shortest and the longest pause between two probes.
+_PAUSE_MIN_S = 0.002
+_PAUSE_MAX_S = 0.1
+_CONNECT_TIMEOUT_S: Final = 0.3
 
 
 async def until_listening(
     endpoints: Callable[[], Collection[tuple[str, int]]],
     sources: Collection[str] = (),
     *,
-    connect_s: float = _CONNECT_S,
+    connect_s: float = _CONNECT_TIMEOUT_S,
 ) -> None:
-    """Tries the endpoints in turn, from one of `sources`, until one does not refuse or none is left."""
+    """Probes the endpoints in rotation, until one does not refuse the connection or there are none.
+
+    `endpoints` returns the current (host, port) pairs. `sources` has the local addresses to connect from, at
+    most one for each IP family. `connect_s` is the timeout of one probe.
+    """
     now = asyncio.get_running_loop().time
-    begun = now()
+    started_at = now()
     tries = 0
-    while (found := sorted(endpoints())) and await _refuses(*found[tries % len(found)], sources, connect_s):
+    while current := sorted(endpoints()):
+        host, port = current[tries % len(current)]
+        if not await _refuses(host, port, sources, connect_s):
+            return
         tries += 1
-        await asyncio.sleep(min(max((now() - begun) / 20, _HASTE_S), _PAUSE_S))
+        # Pausing for a twentieth of the time so far delays the wake-up by at most 5%.
+        await asyncio.sleep(min(max((now() - started_at) / 20, _PAUSE_MIN_S), _PAUSE_MAX_S))
 
 
 async def _refuses(host: str, port: int, sources: Collection[str], connect_s: float) -> bool:
-    """Returns whether nothing listens at an endpoint. Any other trouble is left to the connection itself."""
+    """Returns whether an endpoint refuses a connection. Any other error counts as no refusal."""
     try:
         with netns.socket_towards(host, socket.SOCK_STREAM) as probe:
+            is_loopback = host.startswith("127.") or host == "::1"
             for source in sources:
-                if (":" in source) == (":" in host) and not host.startswith("127.") and host != "::1":
+                is_same_family = (":" in source) == (":" in host)
+                if is_same_family and not is_loopback:
                     probe.bind((source, 0))
-            if (result := probe.connect_ex((host, port))) == errno.EINPROGRESS:
+            result = probe.connect_ex((host, port))
+            if result == errno.EINPROGRESS:
                 await _writable(probe, connect_s)
-                # A busy agent may notice the time-out before an answer that came in time.
+                # Read the result even after a timeout: a busy event loop may run the timer first, although
+                # the answer came in time.
                 result = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     except (OSError, OverflowError):
         return False

@@ -1,6 +1,8 @@
-"""Starts the node's part of scaling to zero with the first Service whose pods may sleep.
+"""Loads the node's part of scaling to zero when the node sees the first Service that can scale to zero.
 
-This is the only module of the package that an agent without such a Service imports.
+That part holds connections to Services whose pods are scaled down ("asleep"), asks the leading master to wake
+them, and reports idle times. `daemon/parts.py` creates the loader. This is the only module of the package
+that an agent without such a Service imports. `catalog.wakes(key)` tells whether a Service can scale to zero.
 """
 
 import asyncio
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class SleepSwitch:
-    """Makes the agent's Sleepers when the node first needs it, and passes the session's messages on."""
+    """Creates the waker when the node first needs it, and passes the master's messages on to it."""
 
     def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
         self._catalog = catalog
@@ -29,14 +31,17 @@ class SleepSwitch:
 
     @cached_property
     def sleepers(self) -> "Sleepers":
-        """The agent's Sleepers. Use it only for a Service that wakes, because the first use loads it."""
+        """The node's waker. The first use loads it, so use it only for a Service that can scale to zero."""
         from orchestra_agent.network.scale_to_zero.waker import Sleepers
 
         self._is_on.set()
         return Sleepers(self._catalog, self._outbox)
 
     def hold_in(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
-        """Gives the kernel's rules a Holder, before they get their first Service that wakes."""
+        """Gives the nftables rules a packet holder, just before they first need one.
+
+        `record` records an Event about the node.
+        """
 
         def changed(key: ServiceKey) -> None:
             if kernel.holder is None and self._catalog.scales_to_zero(key):
@@ -48,26 +53,27 @@ class SleepSwitch:
 
     @property
     def is_on(self) -> bool:
-        """Whether the node has known a Service that wakes."""
+        """Whether the waker has been loaded."""
         return self._is_on.is_set()
 
     async def run(self) -> None:
-        """Answers the leader's queries, until it is cancelled."""
+        """Answers the leading master's queries about idle times, until it is cancelled."""
         await self._is_on.wait()
         await self.sleepers.run()
 
     def start_session(self) -> None:
-        """Tells a new leader which Services have held connections."""
+        """Repeats the current requests to wake Services, because a new session with a master has begun."""
         if self._is_on.is_set():
             self.sleepers.start_session()
 
-    def ask(self, query: wire.IdleQuery) -> None:
-        """Answers a query, now or soon."""
+    def handle_idle_query(self, query: wire.IdleQuery) -> None:
+        """Passes a query to the waker. Without a waker, it reports all the Services as in use."""
         if self._is_on.is_set():
-            self.sleepers.ask(query)
+            self.sleepers.handle_idle_query(query)
         else:
             self._outbox.report_idle(query.id, dict.fromkeys(query.services, 0))
 
     def _changed(self, key: ServiceKey) -> None:
         if not self._is_on.is_set() and self._catalog.scales_to_zero(key):
+            # Reading the property loads the waker.
             _ = self.sleepers

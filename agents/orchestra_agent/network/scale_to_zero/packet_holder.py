@@ -1,8 +1,14 @@
-"""Holds the first packets of connections to sleeping Services in the kernel, until there is an endpoint.
+"""Holds the first packets of connections to Services that are scaled to zero, until there is an endpoint.
 
-The node's rules send such a packet to a queue in place of an endpoint. The holder asks the leader to wake the
-Service. Once the rules have an endpoint that listens, the packet meets them again, and goes its ordinary way.
-So no connection depends on the agent, and if a packet is lost with the agent, the client sends it again.
+This is scaling to zero on a node with a pod network. While a Service *sleeps*, the node's nftables rules send
+such a packet to a netfilter queue instead of an endpoint, and the holder asks the leading master to *wake*
+the Service. Once the rules have an endpoint that listens, the packet traverses them again and is forwarded as
+usual. So no connection passes through the agent. If the agent dies, a held packet is lost and the client
+retransmits it.
+
+`loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
+`detach`. A `Ruleset` is the agent's model of those rules. A *frontend* is an IP address, protocol and port
+that clients connect to, and its *target* has the endpoints.
 """
 
 import asyncio
@@ -24,42 +30,45 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.sleepers")
 
-# After reading this many packets, the holder lets other tasks run.
-_PER_TURN: Final = 256
-# A NetworkPolicy may drop the agent's try of a pod on another node, which delays the wake by this much.
+# After reading this many packets, the holder yields to the event loop.
+_PACKETS_PER_READ: Final = 256
+# The timeout for probing a pod. It is short, because a NetworkPolicy may drop the probe of a pod on another
+# node, and the held packets are then delayed by this much.
 _CONNECT_S: Final = 0.05
 
 
 class Holder:
-    """The way in through the kernel's rules: holds packets, and is a source of idle times for Sleepers.
+    """Holds packets in the kernel, and reports the idle time of traffic through the nftables rules.
 
-    It has a timer only while packets wait. `record` sends an event about the node.
+    `record` records an Event about the node.
     """
 
     def __init__(
         self,
-        sleepers: Sleepers,
+        waker: Sleepers,
         catalog: ServiceCatalog,
         kernel: KernelServices,
         record: Callable[[RecordEvent], None],
     ) -> None:
-        self._sleepers = sleepers
+        self._waker = waker
         self._catalog = catalog
         self._kernel = kernel
         self._record = record
         self._loop = asyncio.get_running_loop()
-        self._room = WaitingRoom()
-        # The queue, and the model of the tables that lead to it.
+        # The packets in the queue that have been read and have had no verdict yet.
+        self._held = WaitingRoom()
+        # The queue, and the rules that send packets to it; None while the holder is detached.
         self._attached: tuple[PacketQueue, Ruleset] | None = None
+        # The timer for `_tick`. It runs only while there are Services to wake.
         self._timer: asyncio.TimerHandle | None = None
-        # The tasks that wait until an endpoint of a frontend listens.
-        self._trying: dict[NatFrontend, asyncio.Task[None]] = {}
-        # Whether the kernel has refused to hold packets. The node then keeps all Services awake.
-        self._is_unable = False
-        sleepers.add_source(self.idle_ms)
+        # For each frontend, the task that waits until one of its endpoints listens.
+        self._probes: dict[NatFrontend, asyncio.Task[None]] = {}
+        # Whether the kernel has refused to create the queue. The node then wakes every Service that sleeps.
+        self._is_unsupported = False
+        waker.add_source(self.idle_ms)
 
     async def attach(self, rules: Ruleset) -> None:
-        """Leads new tables to a new queue."""
+        """Opens a new queue for nftables tables that were just written, and adds the rules that fill it."""
         self.detach()
         try:
             queue = await in_thread(open_queue, rules.layout)
@@ -70,7 +79,7 @@ class Holder:
             )
             log.warning(message)
             self._record(RecordEvent("Warning", "CannotHoldConnections", message, ""))
-            self._is_unable = True
+            self._is_unsupported = True
         else:
             self._attached = queue, rules
             self._loop.add_reader(queue.fileno(), self._read)
@@ -78,114 +87,144 @@ class Holder:
     def detach(self) -> None:
         """Closes the queue, whose packets the kernel then drops."""
         if self._attached is not None:
-            self._loop.remove_reader(self._attached[0].fileno())
-            self._attached[0].close()
+            queue, _ = self._attached
+            self._loop.remove_reader(queue.fileno())
+            queue.close()
         if self._timer is not None:
             self._timer.cancel()
-        while self._trying:
-            self._trying.popitem()[1].cancel()
-        self._attached, self._timer, self._room, self._is_unable = None, None, WaitingRoom(), False
+        while self._probes:
+            _, probe = self._probes.popitem()
+            probe.cancel()
+        self._attached = None
+        self._timer = None
+        self._held = WaitingRoom()
+        self._is_unsupported = False
 
     def release(self) -> None:
-        """Lets the packets go on that the rules no longer hold."""
-        if self._is_unable:
+        """Lets the packets continue whose Services no longer sleep. Call it after the rules have changed."""
+        if self._is_unsupported:
             self._schedule()
         if self._attached is None:
             return
         self._read()
-        rules = self._attached[1]
-        for service in self._room.services():
-            for frontend in self._room.frontends(service) - self._trying.keys():
+        _, rules = self._attached
+        for service in self._held.services():
+            for frontend in self._held.frontends(service) - self._probes.keys():
                 if frontend.protocol == PROTOCOL_NUMBERS["TCP"] and _endpoints(frontend, rules):
-                    self._trying[frontend] = asyncio.create_task(self._try(service, frontend, rules))
+                    self._probes[frontend] = asyncio.create_task(
+                        self._release_when_listening(service, frontend, rules)
+                    )
                 else:
-                    self._let_go(service, frontend)
+                    self._release_frontend(service, frontend)
 
-    async def _try(self, service: ServiceKey, frontend: NatFrontend, rules: Ruleset) -> None:
-        """Releases packets when a pod listens. After a refusal, their clients would pause for a second."""
+    async def _release_when_listening(
+        self, service: ServiceKey, frontend: NatFrontend, rules: Ruleset
+    ) -> None:
+        """Releases a frontend's packets once a pod listens.
+
+        If a SYN were released too early, the pod would refuse it. The rules drop that refusal, and the client
+        would wait a second before it retransmits.
+        """
         await until_listening(
-            lambda: _endpoints(frontend, rules) if service in self._room else (), connect_s=_CONNECT_S
+            lambda: _endpoints(frontend, rules) if service in self._held else (), connect_s=_CONNECT_S
         )
-        del self._trying[frontend]
-        self._let_go(service, frontend)
+        del self._probes[frontend]
+        self._release_frontend(service, frontend)
 
-    def _let_go(self, service: ServiceKey, frontend: NatFrontend) -> None:
-        if self._attached is not None and service in self._room:
-            queue, rules = self._attached
-            for packet in () if rules.holds_connections(frontend) else self._room.take(service, {frontend}):
-                queue.decide(packet.number, _onward(packet, rules))
+    def _release_frontend(self, service: ServiceKey, frontend: NatFrontend) -> None:
+        """Releases a frontend's packets, unless the rules would only queue them again."""
+        if self._attached is None or service not in self._held:
+            return
+        queue, rules = self._attached
+        if not rules.holds_connections(frontend):
+            for packet in self._held.take(service, {frontend}):
+                queue.decide(packet.number, _release_verdict(packet, rules))
 
     def _read(self) -> None:
         if self._attached is None:
             return
         queue, rules = self._attached
-        for packet in queue.packets(_PER_TURN):
-            # A packet whose Service has just gone waits for the next release too.
+        for packet in queue.packets(_PACKETS_PER_READ):
+            # A packet whose Service was just deleted is filed under an empty key until the next `release`.
             service = rules.owner(packet.frontend) or ("", "")
-            self._drop(self._room.add(service, packet, self._loop.time()))
+            self._drop(self._held.add(service, packet, self._loop.time()))
             self._wake(service)
             self._schedule()
 
     def _drop(self, packets: Iterable[Packet]) -> None:
         for packet in packets:
             if self._attached is not None:
-                self._attached[0].decide(packet.number, Verdict.DROP)
+                queue, _ = self._attached
+                queue.decide(packet.number, Verdict.DROP)
 
     def _wake(self, service: ServiceKey) -> None:
-        self._sleepers.wake("/".join(service))
+        self._waker.wake("/".join(service))
 
     def _schedule(self) -> None:
         if self._timer is None:
             self._timer = self._loop.call_later(REPEAT_S, self._tick)
 
     def _tick(self) -> None:
+        """Drops expired packets, and repeats the requests to wake Services."""
         self._timer = None
-        if self._is_unable:
-            wanted = [each for each in self._catalog.service_keys() if self._catalog.is_asleep(each)]
+        if self._is_unsupported:
+            to_wake = [each for each in self._catalog.service_keys() if self._catalog.is_asleep(each)]
         else:
-            self._drop(self._room.expire(self._loop.time()))
+            self._drop(self._held.expire(self._loop.time()))
             # A packet may have entered the queue while the rules were changing.
             if self._kernel.is_current:
                 self.release()
-            wanted = self._room.services()
-        for service in wanted:
+            to_wake = self._held.services()
+        for service in to_wake:
             self._wake(service)
             self._schedule()
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
-        """Returns for how long the kernel has carried no connection to each Service. Raises: OSError."""
-        # The leader may have just withdrawn endpoints, and asks whether a connection has slipped in before.
+        """Returns the idle time in the kernel of each Service, named NAMESPACE/NAME. Raises: OSError."""
+        # The master may have just withdrawn the endpoints, and now checks that no connection began before
+        # that. So wait until the kernel has the current rules.
         await self._kernel.wait_for_syncs()
+        # A node without a pod network has no such rules.
         if not self._kernel.has_layout:
             return {}
         if self._attached is None or not self._kernel.is_current:
             return dict.fromkeys(services, 0)
-        rules = self._attached[1]
+        _, rules = self._attached
         watched = {}
         for service in services:
-            key = (service.partition("/")[0], service.partition("/")[2])
+            namespace, _, name = service.partition("/")
+            key = (namespace, name)
             slices = self._catalog.slices(key)
-            servers = {host for each in slices for endpoint in each.endpoints for host in endpoint.addresses}
+            endpoint_ips = {
+                host for each in slices for endpoint in each.endpoints for host in endpoint.addresses
+            }
             if frontends := rules.frontends(key):
-                watched[service] = idle_time.Watched(frontends, servers)
-        held = {"/".join(each): 0 for each in self._room.services()}
-        return await asyncio.to_thread(idle_time.idle_ms, rules.layout.names.table, watched) | held
+                watched[service] = idle_time.Watched(frontends, endpoint_ips)
+        # A Service with held packets is in use.
+        in_use = {"/".join(each): 0 for each in self._held.services()}
+        measured = await asyncio.to_thread(idle_time.idle_ms, rules.layout.names.table, watched)
+        return measured | in_use
 
 
 def _endpoints(frontend: NatFrontend, rules: Ruleset) -> list[tuple[str, int]]:
+    """Returns the (host, port) of a frontend's endpoints, or none if its Service cannot scale to zero."""
     target = rules.target(frontend)
     return [(each.host, each.port) for each in target.endpoints] if target and target.scales_to_zero else []
 
 
-def _onward(packet: Packet, rules: Ruleset) -> Verdict:
-    """Returns the verdict on a packet that is no longer held.
+def _release_verdict(packet: Packet, rules: Ruleset) -> Verdict:
+    """Returns the verdict on a packet that is no longer held. Usually it traverses the rules again.
 
-    With the traffic policy Local, a LoadBalancer's address moves to a node that has an endpoint. If that is
-    another node, this one routes the packet there, because the rest of the connection will not come here.
+    With externalTrafficPolicy Local, a LoadBalancer's address moves to a node that has an endpoint. If that
+    is another node, the rest of the connection will not come here. So this node routes the packet there
+    without DNAT.
     """
+    # The targets for clients outside the cluster, if they have a separate one, and for all other clients.
     outside = rules.target(packet.frontend._replace(from_outside=True))
+    inside = rules.target(packet.frontend)
     family = rules.layout.family(packet.source.version)
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
-    inside = rules.target(packet.frontend)
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
-    return Verdict.PASS if is_outside and has_moved and inside and inside.endpoints else Verdict.REPEAT
+    if is_outside and has_moved and inside and inside.endpoints:
+        return Verdict.PASS
+    return Verdict.REPEAT

@@ -1,7 +1,10 @@
-"""A queue of netfilter, in which the kernel keeps packets until the agent gives its verdict on each.
+"""A netfilter queue (NFQUEUE), in which the kernel keeps packets until the agent gives a verdict on each.
 
-A packet stays in the kernel with its device and its addresses. So when it goes on, firewalls and
-NetworkPolicies judge it like any other. When the socket closes, the kernel drops the packets that wait.
+`packet_holder.py` uses it to hold the packets for Services that are scaled to zero. A packet stays in the
+kernel with its device and its addresses. So when it continues, firewalls and NetworkPolicies treat it like
+any other. When the socket closes, the kernel drops the packets that are still queued.
+
+A `Layout` describes the node's pod network, including its IP families and the name of its nftables table.
 
 All functions block briefly, and raise OSError.
 Source: linux/netfilter/nfnetlink_queue.h, nf_tables_compat.h and xt_NFQUEUE.h.
@@ -25,48 +28,72 @@ from orchestra_agent.network.netfilter.sleep_rules import QUEUE_CHAIN
 from orchestra_agent.network.scale_to_zero.held_packets import PACKETS_MAX, Packet
 from orchestra_agent.network.services.frontends import NatFrontend
 
-_PACKET, _VERDICT, _CONFIG = (3 << 8 | each for each in range(3))
-_COMMAND = 1
-_PARAMETERS = 2
-_LENGTH = 3
-_MASK = 4
-_FLAGS = 5
-_BIND = 1
-_COPY_PACKET = 2
-_KEEP_LARGE = 4
-_PACKET_HEADER = 1
-_VERDICT_HEADER = 2
-_PAYLOAD = 10
-_WHOLE_SIZE = 13
-_PREROUTING: Final = 0
+# Netlink message types have the subsystem in their high byte.
+_NFNL_SUBSYS_QUEUE = 3
+_NFNL_SUBSYS_NFTABLES = 10
+_NFQNL_MSG_PACKET = _NFNL_SUBSYS_QUEUE << 8 | 0
+_NFQNL_MSG_VERDICT = _NFNL_SUBSYS_QUEUE << 8 | 1
+_NFQNL_MSG_CONFIG = _NFNL_SUBSYS_QUEUE << 8 | 2
+_NFT_MSG_NEWRULE = _NFNL_SUBSYS_NFTABLES << 8 | 6
+# NLM_F_CREATE | NLM_F_APPEND
+_CREATE_AND_APPEND = 0xC00
+# The attributes of a queue's configuration, and their values.
+_NFQA_CFG_CMD = 1
+_NFQA_CFG_PARAMS = 2
+_NFQA_CFG_QUEUE_MAXLEN = 3
+_NFQA_CFG_MASK = 4
+_NFQA_CFG_FLAGS = 5
+_NFQNL_CFG_CMD_BIND = 1
+_NFQNL_COPY_PACKET = 2
+# With this flag, the kernel queues a large (GSO) packet whole instead of segmenting it first.
+_NFQA_CFG_F_GSO = 4
+# The attributes of packets and verdicts.
+_NFQA_PACKET_HDR = 1
+_NFQA_VERDICT_HDR = 2
+_NFQA_PAYLOAD = 10
+# The packet's full size. It is present only if the payload was cut off.
+_NFQA_CAP_LEN = 13
+_NF_INET_PRE_ROUTING: Final = 0
+# The attributes of an nftables rule that calls an iptables target.
+_NFTA_RULE_TABLE = 1
+_NFTA_RULE_CHAIN = 2
+_NFTA_RULE_EXPRESSIONS = 4
+_NFTA_LIST_ELEM = 1
+_NFTA_EXPR_NAME = 1
+_NFTA_EXPR_DATA = 2
+_NFTA_TARGET_NAME = 1
+_NFTA_TARGET_REV = 2
+_NFTA_TARGET_INFO = 3
+
 # The agent gets this much of each packet, which has room for IPv6's extension headers.
 _COPIED_BYTES: Final = 256
+# IPv6's hop-by-hop options, routing, and destination options headers.
 _EXTENSION_HEADERS: Final = (0, 43, 60)
-# Other programs count their queues from 0. A node's first choice depends on its name.
+# Queue numbers start far from 0, where other programs count theirs. Several nodes may share a machine, so
+# each starts at one of _NUMBERS numbers that depends on its name, and tries _ATTEMPTS consecutive numbers.
 _FIRST_NUMBER = 0x4F52
 _NUMBERS = 8192
 _ATTEMPTS = 64
 _BUFFER_BYTES: Final = 4 << 20
-_NEW_RULE = 10 << 8 | 6
-_APPEND = 0xC00
 
 
 class Verdict(IntEnum):
-    """What becomes of a packet."""
+    """What the kernel does with a queued packet: NF_DROP, NF_ACCEPT or NF_REPEAT."""
 
     DROP = 0
-    # It goes on without a translation of its destination.
+    # The packet continues without DNAT.
     PASS = 1
-    # It meets the node's rules for Services again.
+    # The packet traverses the node's rules for Services again.
     REPEAT = 4
 
 
 class PacketQueue(Netlink):
-    """One queue, in the network namespace of the thread that made it."""
+    """The netlink socket of one queue, in the network namespace of the thread that created it."""
 
     def __init__(self, layout: NetworkLayout) -> None:
         super().__init__(NETFILTER)
         try:
+            # The metric of the node's routes serves here only as a hash of the node's name.
             self._bind(_FIRST_NUMBER + layout.names.route_metric % _NUMBERS)
             self.start_receiving(_BUFFER_BYTES)
         except OSError:
@@ -74,65 +101,74 @@ class PacketQueue(Netlink):
             raise
 
     def _bind(self, first: int) -> None:
+        """Binds the first free queue from the number `first` on, and stores its number in `self.number`."""
         settings = (
-            encode_attribute(_COMMAND, struct.pack("!BxH", _BIND, 0))
-            + encode_attribute(_PARAMETERS, struct.pack("!IB", _COPIED_BYTES, _COPY_PACKET))
-            # The room above the agent's own limit lets it hear of a connection to another Service.
-            + encode_attribute(_LENGTH, struct.pack("!I", 2 * PACKETS_MAX))
-            + b"".join(encode_attribute(kind, struct.pack("!I", _KEEP_LARGE)) for kind in (_MASK, _FLAGS))
+            encode_attribute(_NFQA_CFG_CMD, struct.pack("!BxH", _NFQNL_CFG_CMD_BIND, 0))
+            + encode_attribute(_NFQA_CFG_PARAMS, struct.pack("!IB", _COPIED_BYTES, _NFQNL_COPY_PACKET))
+            # The queue is longer than the agent's own limit on held packets. So at that limit, the agent
+            # still sees a new connection to another Service, and can wake it.
+            + encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, struct.pack("!I", 2 * PACKETS_MAX))
+            + encode_attribute(_NFQA_CFG_MASK, struct.pack("!I", _NFQA_CFG_F_GSO))
+            + encode_attribute(_NFQA_CFG_FLAGS, struct.pack("!I", _NFQA_CFG_F_GSO))
         )
         for number in range(first, first + _ATTEMPTS):
-            self.number, self._head = number, struct.pack("!BxH", socket.AF_UNSPEC, number)
+            self.number = number
+            # The struct nfgenmsg with which every message about this queue begins.
+            self._header = struct.pack("!BxH", socket.AF_UNSPEC, number)
             try:
-                self.request(_CONFIG, self._head + settings)
+                self.request(_NFQNL_MSG_CONFIG, self._header + settings)
             except PermissionError:
                 # Another socket has this queue.
                 continue
             return
-        raise OSError(errno.EBUSY, "no queue of netfilter is free")
+        raise OSError(errno.EBUSY, "no netfilter queue number is free")
 
     def packets(self, limit: int) -> Iterator[Packet]:
-        """Yields at most `limit` packets that have arrived. It drops those that have no ports."""
+        """Yields at most `limit` packets that have arrived. It drops packets whose ports it cannot read."""
         for kind, body in self.receive_pending(limit):
-            # The others are errors about packets that the kernel has dropped already.
-            if kind == _PACKET:
-                parts = decode_attributes(body, len(self._head))
-                number, hook = struct.unpack_from("!I2xB", parts[_PACKET_HEADER])
-                start = parts.get(_PAYLOAD, b"")
-                size = int.from_bytes(parts.get(_WHOLE_SIZE, b""), "big") or len(start)
+            # Other messages are errors about verdicts on packets that the kernel had already dropped.
+            if kind == _NFQNL_MSG_PACKET:
+                parts = decode_attributes(body, len(self._header))
+                number, hook = struct.unpack_from("!I2xB", parts[_NFQA_PACKET_HDR])
+                data = parts.get(_NFQA_PAYLOAD, b"")
+                size = int.from_bytes(parts.get(_NFQA_CAP_LEN, b""), "big") or len(data)
                 try:
-                    yield _decode(number, start, size, is_forwarded=hook == _PREROUTING)
+                    yield _decode(number, data, size, is_forwarded=hook == _NF_INET_PRE_ROUTING)
                 except (IndexError, struct.error):
                     self.decide(number, Verdict.DROP)
 
     def decide(self, number: int, verdict: Verdict) -> None:
-        """Gives a verdict. The packet has taken its way when this returns."""
+        """Gives a verdict on the packet with this id. The kernel applies it before this returns."""
         self.send(
-            _VERDICT, self._head + encode_attribute(_VERDICT_HEADER, struct.pack("!II", verdict, number))
+            _NFQNL_MSG_VERDICT,
+            self._header + encode_attribute(_NFQA_VERDICT_HDR, struct.pack("!II", verdict, number)),
         )
 
 
-def _decode(number: int, start: bytes, size: int, *, is_forwarded: bool) -> Packet:
-    if start[0] >> 4 == 4:
-        protocol = start[9]
-        at = (start[0] & 15) * 4
-        source = start[12:16]
-        destination = start[16:20]
+def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packet:
+    """Reads the addresses and ports from the start of an IPv4 or IPv6 packet."""
+    ip_version = data[0] >> 4
+    if ip_version == 4:
+        protocol = data[9]
+        offset = (data[0] & 15) * 4
+        source = data[12:16]
+        destination = data[16:20]
     else:
-        protocol = start[6]
-        at = 40
-        source = start[8:24]
-        destination = start[24:40]
+        protocol = data[6]
+        offset = 40
+        source = data[8:24]
+        destination = data[24:40]
         while protocol in _EXTENSION_HEADERS:
-            protocol, at = start[at], at + 8 + start[at + 1] * 8
-    source_port, port = struct.unpack_from("!HH", start, at)
+            protocol = data[offset]
+            offset += 8 + data[offset + 1] * 8
+    source_port, port = struct.unpack_from("!HH", data, offset)
     frontend = NatFrontend(ip_address(destination), protocol, port)
     return Packet(number, frontend, ip_address(source), source_port, size, is_forwarded)
 
 
 @netns.in_pod_network
 def open_queue(layout: NetworkLayout) -> PacketQueue:
-    """Makes a queue, and leads the packets for sleeping Services in the node's tables to it."""
+    """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero."""
     queue = PacketQueue(layout)
     table = layout.names.table
     try:
@@ -142,10 +178,13 @@ def open_queue(layout: NetworkLayout) -> PacketQueue:
                 for each in layout.families
             )
         except OSError:
-            # A kernel without CONFIG_NFT_QUEUE may have iptables' target, for which nft has no syntax.
+            # A kernel without CONFIG_NFT_QUEUE may have iptables' NFQUEUE target. The nft program has no
+            # syntax for that, so the rule is sent over netlink.
             rules = [_target_rule(family_of(each.gateway), table, queue.number) for each in layout.families]
             with Netlink(NETFILTER) as kernel:
-                nftables.commit_requests(kernel, [(_NEW_RULE, _APPEND, each) for each in rules])
+                nftables.commit_requests(
+                    kernel, [(_NFT_MSG_NEWRULE, _CREATE_AND_APPEND, each) for each in rules]
+                )
     except OSError:
         queue.close()
         raise
@@ -153,11 +192,20 @@ def open_queue(layout: NetworkLayout) -> PacketQueue:
 
 
 def _target_rule(family: int, table: str, number: int) -> bytes:
-    """Encodes a rule whose one expression is the target NFQUEUE, in its revision 3."""
-    target = encode_attribute(1, "NFQUEUE") + encode_attribute(2, struct.pack("!I", 3))
-    target += encode_attribute(3, struct.pack("=HHH2x", number, 1, 0))
-    expression = encode_attribute(
-        1 | NESTED, encode_attribute(1, "target") + encode_attribute(2 | NESTED, target)
+    """Encodes an nftables rule whose only expression is revision 3 of the iptables target NFQUEUE."""
+    target = encode_attribute(_NFTA_TARGET_NAME, "NFQUEUE") + encode_attribute(
+        _NFTA_TARGET_REV, struct.pack("!I", 3)
     )
-    place = bytes((family, 0, 0, 0)) + encode_attribute(1, table) + encode_attribute(2, QUEUE_CHAIN)
-    return place + encode_attribute(4 | NESTED, expression)
+    # A struct xt_NFQ_info_v3: the first queue, the number of queues, and flags.
+    target += encode_attribute(_NFTA_TARGET_INFO, struct.pack("=HHH2x", number, 1, 0))
+    expression = encode_attribute(_NFTA_EXPR_NAME, "target") + encode_attribute(
+        _NFTA_EXPR_DATA | NESTED, target
+    )
+    return (
+        bytes((family, 0, 0, 0))
+        + encode_attribute(_NFTA_RULE_TABLE, table)
+        + encode_attribute(_NFTA_RULE_CHAIN, QUEUE_CHAIN)
+        + encode_attribute(
+            _NFTA_RULE_EXPRESSIONS | NESTED, encode_attribute(_NFTA_LIST_ELEM | NESTED, expression)
+        )
+    )

@@ -1,4 +1,13 @@
-"""Speaks with the leader about Services whose pods may sleep: asks it to wake them, and reports their use."""
+"""The node's side of scaling to zero: asks the leading master to wake Services, and reports their use.
+
+A Service *sleeps* while its workload is scaled to zero. Three parts of the agent hold traffic for it
+meanwhile: the packet holder of the nftables rules, the userspace proxy, and the ingress proxy. Each calls
+`wake` while it holds something, and registers a source of idle times. The master sends an IdleQuery before it
+puts a workload to sleep, and gets the minimum over these sources.
+
+Services are named NAMESPACE/NAME here. `catalog.wakes(key)` tells whether a Service can scale to zero at all,
+and `catalog.sleeps(key)` whether it has no ready endpoint now. The outbox queues messages for the master.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -11,57 +20,61 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.sleepers")
 
-# A holder repeats its call of `wake` this often.
+# A caller that holds traffic repeats its call of `wake` at this interval.
 REPEAT_S: Final = 1.0
-# A timer that is set to REPEAT_S may fire a little early.
-_QUIET_S: Final = 0.9 * REPEAT_S
-# A Service counts as held for this long after a call of `wake`, unless it gets a ready endpoint.
+# The shortest interval between two Wake messages for one Service. It is below REPEAT_S, because a caller's
+# timer may fire a little early.
+_WAKE_INTERVAL_MIN_S: Final = 0.9 * REPEAT_S
+# A Service counts as having held traffic for this long after a call of `wake`, unless it gets a ready
+# endpoint.
 _HELD_S: Final = 2 * REPEAT_S
-_SOURCES_S: Final = 5.0
+_SOURCES_TIMEOUT_S: Final = 5.0
 
-# Says for how many milliseconds one way in has not been used, for Services named NAMESPACE/NAME. It leaves
-# out the Services to which it has never carried a connection.
+# Returns for how many milliseconds each Service has had no traffic on one path, such as the userspace proxy.
+# It omits the Services that have never had traffic on that path.
 IdleSource = Callable[[Sequence[str]], Awaitable[Mapping[str, int]]]
 
 
 class Sleepers:
-    """The node's one voice about Services that wake. The kernel's rules and the proxies all use it."""
+    """Sends the node's Wake messages and IdleReports. Each agent has at most one."""
 
     def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
         self._catalog = catalog
         self._outbox = outbox
         self._now = asyncio.get_running_loop().time
         self._sources: list[IdleSource] = []
-        # For each Service that wakes: when the agent has begun to watch it, or last held a connection to it.
+        # For each Service that can scale to zero: when the agent first saw it, or last held traffic for it.
+        # No reported idle time reaches further back.
         self._unused_since: dict[str, float] = {}
-        # When Wake was last sent, for the Services that have had no ready endpoint since.
+        # When Wake was last sent, for the Services that have had no ready endpoint since. Every key is also
+        # in `_unused_since`.
         self._woken: dict[str, float] = {}
         self._queries: asyncio.Queue[wire.IdleQuery] = asyncio.Queue(maxsize=16)
         catalog.subscribe(self._changed)
 
     def wake(self, service: str) -> None:
-        """Asks the leader to wake NAMESPACE/NAME, at most once a second. Repeat it while you hold."""
+        """Asks the master to wake a Service. Call it at least every REPEAT_S while traffic is held."""
         if service not in self._unused_since:
             return
         now = self._unused_since[service] = self._now()
-        if service not in self._woken or now - self._woken[service] >= _QUIET_S:
+        if service not in self._woken or now - self._woken[service] >= _WAKE_INTERVAL_MIN_S:
             self._woken[service] = now
             self._outbox.wake(service)
 
     def add_source(self, idle_ms: IdleSource) -> None:
-        """Adds a way in. An IdleReport has the minimum over all of them."""
+        """Registers a source of idle times. An IdleReport has the minimum over all sources."""
         self._sources.append(idle_ms)
 
     def start_session(self) -> None:
-        """Repeats the current requests to wake for a new leader, and drops the queries of the old one."""
+        """Repeats the current Wake messages in a new session, and drops the previous session's queries."""
         for service in self._woken:
             if self._is_held(service):
                 self._outbox.wake(service)
         while not self._queries.empty():
             self._queries.get_nowait()
 
-    def ask(self, query: wire.IdleQuery) -> None:
-        """Takes a query, which `run` answers. With too many waiting, the answer is that all are in use."""
+    def handle_idle_query(self, query: wire.IdleQuery) -> None:
+        """Queues a query for `run`. If the queue is full, it reports all the Services as in use."""
         try:
             self._queries.put_nowait(query)
         except asyncio.QueueFull:
@@ -74,21 +87,22 @@ class Sleepers:
             self._outbox.report_idle(query.id, await self.idle_ms(query.services))
 
     async def idle_ms(self, services: Sequence[str]) -> dict[str, int]:
-        """Returns for how long the node has certainly carried no connection to each Service."""
+        """Returns for how long each Service has certainly had no traffic on this node, or else 0."""
         watched = [each for each in services if each in self._unused_since]
         try:
-            async with asyncio.timeout(_SOURCES_S):
+            async with asyncio.timeout(_SOURCES_TIMEOUT_S):
                 answers = await asyncio.gather(*(source(watched) for source in self._sources))
         except OSError as error:
             log.warning("cannot measure the use of Services, so their pods stay awake", why=repr(error))
             return dict.fromkeys(services, 0)
         now = self._now()
-        found = dict.fromkeys(services, 0)
+        idle_ms = dict.fromkeys(services, 0)
         for service in watched:
             if service in self._unused_since and not self._is_held(service):
-                own = int((now - self._unused_since[service]) * 1000)
-                found[service] = min((own, *(each[service] for each in answers if service in each)))
-        return found
+                upper_bound_ms = int((now - self._unused_since[service]) * 1000)
+                measured_ms = [answer[service] for answer in answers if service in answer]
+                idle_ms[service] = min([upper_bound_ms, *measured_ms])
+        return idle_ms
 
     def _is_held(self, service: str) -> bool:
         return service in self._woken and self._now() - self._unused_since[service] < _HELD_S

@@ -1,4 +1,5 @@
 """A TCP and UDP proxy in the agent's process, which serves Services where nftables rules cannot.
 
-`proxy.py` is the entry point. It passes each connection to a node port on to an endpoint of the Service.
+Start reading at `proxy.py`. It accepts connections at node ports, host ports and the loopback addresses of
+`network/fallback`, and forwards each to an endpoint. See docs/host-network.md.
 """

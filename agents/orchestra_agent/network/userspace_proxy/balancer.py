@@ -1,6 +1,9 @@
-"""Chooses the endpoint for each connection to a node port.
+"""Load balancing in the agent's userspace proxy: chooses the endpoint for each TCP connection or UDP flow.
 
-Of two random endpoints the less busy one is taken; with session affinity, the one that the client had before.
+`proxy.py` has one balancer for each port that it serves, and a `Route` is such a port with its endpoints. The
+balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
+client gets the endpoint that it had before.
+
 Source: M. Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing".
 """
 
@@ -15,34 +18,43 @@ from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 if TYPE_CHECKING:
     from orchestra_agent.network.scale_to_zero.held_connections import Gate
 
-# Connections that may wait for an endpoint at once.
+# How many connections may be waiting for an endpoint at the same time.
 _WAITING_MAX = 1024
-# Clients whose endpoint is remembered for session affinity.
+# For how many clients the endpoint is remembered, for session affinity.
 _CLIENTS_MAX = 10_000
 
 
 class Balancer:
-    """The endpoints of one node port, and the open connections of each."""
+    """The endpoints of one port of the proxy, and the number of open connections to each."""
 
     def __init__(self, route: ProxyRoute, rng: random.Random) -> None:
         self.route = route
         self._rng = rng
+        # The number of connections and UDP flows to each endpoint, including those still connecting. Never 0.
         self.active: dict[Address, int] = {}
         self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))
-        # Maps a client's address to its endpoint and the loop time at which that is forgotten, the oldest
-        # first.
-        self._clients: OrderedDict[str, tuple[Address, float]] = OrderedDict()
+        # Session affinity: maps a client's IP address to its endpoint and the event loop time at which the
+        # entry expires. The least recently used entry comes first.
+        self._affinity: OrderedDict[str, tuple[Address, float]] = OrderedDict()
+        # Completed by the next `set_route`. It is created when a connection first waits.
         self._changed: asyncio.Future[None] | None = None
+        # The number of connections in `wait_for_change`.
         self.waiting = 0
-        # Connections to which the endpoint has not sent a byte. It may not even have accepted them.
+        # How many of each endpoint's active connections are *unanswered*: the endpoint has not sent a byte,
+        # and may not even have accepted them. Stopping the endpoint now would lose them.
         self._unanswered: Counter[Address] = Counter()
-        self._answers: dict[Address, asyncio.Future[None]] = {}
-        # Only the port of a Service that wakes has a gate.
+        # The futures from `first_answers`. Each completes when its endpoint has no unanswered connection
+        # left.
+        self._all_answered: dict[Address, asyncio.Future[None]] = {}
+        # The remaining fields are for scaling to zero. The gate holds connections until a pod has started. It
+        # is None unless the port's Service can scale to zero.
         self.gate: Gate | None = None
-        # Whether such a Service is known only from the node's disk. Its pods may have fallen asleep since.
+        # Whether the Service can scale to zero and was only loaded from the node's disk. It may have been
+        # scaled to zero since, so connections wait longer for an endpoint.
         self.may_be_asleep = False
-        # The open TCP connections of clients, and the loop time of the last one's end or the last datagram.
-        self.clients = 0
+        # The number of clients' open TCP connections.
+        self.open_connections = 0
+        # The event loop time at which a TCP connection last ended or a datagram last passed; 0 if never.
         self.used_at = 0.0
 
     def set_route(self, route: ProxyRoute) -> None:
@@ -56,37 +68,37 @@ class Balancer:
     def choose(
         self, client: str, tried: set[Address], now: float, unhealthy: Container[Address] = ()
     ) -> Address | None:
-        """The endpoint for a client, None if all were tried. Unhealthy ones are chosen last."""
-        found = [a for a in self._addresses if a not in tried] if tried else self._addresses
-        if not found:
+        """Returns an endpoint that is not in `tried`, or None. An unhealthy endpoint is the last resort."""
+        candidates = [a for a in self._addresses if a not in tried] if tried else self._addresses
+        if not candidates:
             return None
         if unhealthy:
-            found = [a for a in found if a not in unhealthy] or found
+            candidates = [a for a in candidates if a not in unhealthy] or candidates
         if self.route.affinity_seconds:
-            known = self._clients.get(client)
-            if known is not None and known[1] > now and known[0] in found:
-                chosen = known[0]
+            previous, expires_at = self._affinity.get(client, (None, 0.0))
+            if previous is not None and expires_at > now and previous in candidates:
+                chosen = previous
             else:
-                chosen = self._less_busy(found)
+                chosen = self._less_busy(candidates)
             self._remember(client, chosen, now)
             return chosen
-        return self._less_busy(found)
+        return self._less_busy(candidates)
 
     def has_others(self, tried: set[Address]) -> bool:
-        """Whether there is an endpoint that was not tried."""
+        """Returns whether there is an endpoint that is not in `tried`."""
         return any(a not in tried for a in self._addresses)
 
-    def _less_busy(self, found: list[Address]) -> Address:
-        if len(found) == 1:
-            return found[0]
-        one, other = self._rng.sample(found, 2)
+    def _less_busy(self, candidates: list[Address]) -> Address:
+        if len(candidates) == 1:
+            return candidates[0]
+        one, other = self._rng.sample(candidates, 2)
         return one if self.active.get(one, 0) <= self.active.get(other, 0) else other
 
     def _remember(self, client: str, chosen: Address, now: float) -> None:
-        self._clients[client] = (chosen, now + self.route.affinity_seconds)
-        self._clients.move_to_end(client)
-        if len(self._clients) > _CLIENTS_MAX:
-            self._clients.popitem(last=False)
+        self._affinity[client] = (chosen, now + self.route.affinity_seconds)
+        self._affinity.move_to_end(client)
+        if len(self._affinity) > _CLIENTS_MAX:
+            self._affinity.popitem(last=False)
 
     async def wait_for_change(self, timeout_s: float) -> bool:
         """Waits until the endpoints change, or for the timeout.
@@ -108,16 +120,16 @@ class Balancer:
         return True
 
     def connecting(self, address: Address) -> None:
-        """Counts a connection to an endpoint, from before it is open."""
+        """Counts a new connection to an endpoint as active and unanswered. Call it before connecting."""
         self.active[address] = self.active.get(address, 0) + 1
         self._unanswered[address] += 1
 
     def answered(self, address: Address) -> None:
-        """Records that the endpoint has sent a connection's first byte, or that it ended without one."""
+        """Records that a connection has received its first byte from the endpoint, or ended without one."""
         self._unanswered[address] -= 1
         if self._unanswered[address] <= 0:
             del self._unanswered[address]
-            answer = self._answers.pop(address, None)
+            answer = self._all_answered.pop(address, None)
             if answer is not None:
                 answer.set_result(None)
 
@@ -135,4 +147,6 @@ class Balancer:
         Several callers may get the same future, so do not cancel it.
         """
         loop = asyncio.get_running_loop()
-        return [self._answers.setdefault(a, loop.create_future()) for a in addresses if self._unanswered[a]]
+        return [
+            self._all_answered.setdefault(a, loop.create_future()) for a in addresses if self._unanswered[a]
+        ]

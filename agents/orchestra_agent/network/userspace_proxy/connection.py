@@ -1,13 +1,16 @@
-"""One connection through the node-port proxy: finds an endpoint, and copies bytes both ways.
+"""One TCP connection through the agent's userspace proxy: finds an endpoint, and copies bytes both ways.
 
-Uses asyncio's transports rather than streams: bytes go from one socket's callback into the other's buffer,
-and a full buffer pauses reading on the other side.
+`proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
+client, and the socket to the endpoint (the backend). The ingress proxy's request holder reuses the class for
+a side.
+
+This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
+socket's buffer, and a full buffer pauses reading on the other side.
 """
 
 import asyncio
 import contextlib
 import socket
-from functools import partial
 from typing import Final, Protocol, cast
 
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
@@ -16,12 +19,13 @@ from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
-# How long a client waits for an endpoint when there is none.
+# How long a client waits for an endpoint when there is none, or none accepts.
 _WAIT_FOR_ENDPOINT_S: Final = 1.0
-# How long other endpoints are tried before the client is refused.
-_FIND_S: Final = 5.0
+# How long endpoints are tried in total before the client's connection is reset.
+_TOTAL_TIMEOUT_S: Final = 5.0
 _CONNECT_TIMEOUT_S: Final = 2.0
-# The timeout while there is another endpoint. Within one network connecting takes a few milliseconds.
+# The connect timeout while there is another endpoint to try. Within one network, connecting takes a few
+# milliseconds.
 _SHORT_CONNECT_S: Final = 0.3
 # The pause before all endpoints are tried again.
 _RETRY_S: Final = 0.2
@@ -30,23 +34,28 @@ _RETRY_S: Final = 0.2
 class Owner(Protocol):
     """The connection to which a Side belongs."""
 
+    # Each side stores itself here when it receives data.
     sender: "Side | None"
 
     def lost(self, side: "Side") -> None:
-        """One side has ended."""
+        """Called when the socket of a side has been closed."""
         ...
 
 
 class Side(asyncio.Protocol):
-    """One end of a connection; `peer` is the other."""
+    """One of the two sockets of a proxied connection. It writes what it receives to its `peer`."""
 
     def __init__(self, connection: Owner) -> None:
         self.connection = connection
+        # None before the socket is connected, and after it has been closed.
         self.transport: asyncio.Transport | None = None
+        # The other side; None until `join`.
         self.peer: Side | None = None
-        self.ended = False
-        self._early = b""
-        self._paused = False
+        # Whether this socket has received EOF. It may still be written to.
+        self.at_eof = False
+        # The data that was received before `join`, and whether reading was paused because of it.
+        self._early_data = b""
+        self._paused_until_join = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -56,31 +65,30 @@ class Side(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self.connection.sender = self
         if self.peer is None:
-            # There is no endpoint yet: keeps the data and pauses reading.
-            self._early += data
-            if self.transport is not None and not self._paused:
-                self._paused = True
+            self._early_data += data
+            if self.transport is not None and not self._paused_until_join:
+                self._paused_until_join = True
                 self.transport.pause_reading()
         elif self.peer.transport is not None:
             self.peer.transport.write(data)
 
     def join(self, peer: "Side") -> None:
-        """Sends the kept data to the other end, and everything that follows."""
+        """Starts forwarding to `peer`, beginning with any data and EOF that have already arrived."""
         self.peer = peer
         if peer.transport is None:
             return
-        if self._early:
-            peer.transport.write(self._early)
-            self._early = b""
-        if self.ended:
+        if self._early_data:
+            peer.transport.write(self._early_data)
+            self._early_data = b""
+        if self.at_eof:
             peer.transport.write_eof()
-        elif self._paused and self.transport is not None:
+        elif self._paused_until_join and self.transport is not None:
             self.transport.resume_reading()
-        self._paused = False
+        self._paused_until_join = False
 
     def read_again(self) -> None:
-        """Resumes reading after the connection was held, unless this side has paused or ended itself."""
-        if self.transport is not None and not self._paused and not self.ended:
+        """Resumes reading after a gate has paused it, unless this side waits for `join` or is at EOF."""
+        if self.transport is not None and not self._paused_until_join and not self.at_eof:
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
@@ -92,11 +100,12 @@ class Side(asyncio.Protocol):
             self.peer.transport.resume_reading()
 
     def eof_received(self) -> bool:
-        self.ended = True
+        # Returning True keeps the socket open for writing.
+        self.at_eof = True
         peer = self.peer
         if peer is None or peer.transport is None:
             return True
-        if peer.ended:
+        if peer.at_eof:
             peer.transport.close()
             return False
         if peer.transport.can_write_eof() and not peer.transport.is_closing():
@@ -115,7 +124,7 @@ class Side(asyncio.Protocol):
 
 
 class _Client(Side):
-    """The client's end."""
+    """The socket to the client."""
 
     connection: "Connection"
 
@@ -125,7 +134,7 @@ class _Client(Side):
 
 
 class _Backend(Side):
-    """The endpoint's end."""
+    """The socket to the endpoint."""
 
     connection: "Connection"
 
@@ -134,78 +143,87 @@ class _Backend(Side):
         super().data_received(data)
 
 
-def _same(side: Side) -> Side:
-    return side
-
-
 class Proxy(Protocol):
     """The part of NodePortProxy that a connection uses."""
 
     unhealthy: UnhealthyEndpoints
 
     def admit(self, connection: "Connection") -> bool:
-        """Whether there is room for one more connection."""
+        """Registers a new connection. Returns False if it must be refused."""
         ...
 
     def dismiss(self, connection: "Connection") -> None:
-        """A connection has ended."""
+        """Unregisters a connection that has ended."""
         ...
 
 
 class Connection:
-    """A client's connection, and the endpoint's once one is found."""
+    """A client's connection, together with the connection to an endpoint once one has accepted."""
 
     def __init__(self, proxy: Proxy, balancer: Balancer) -> None:
         self._proxy = proxy
         self._balancer = balancer
         self.client = _Client(self)
         self._backend: _Backend | None = None
+        # The endpoint for which the balancer counts this connection as active; None before `_join` and after
+        # the backend has closed.
         self._address: Address | None = None
+        # The endpoint for which the balancer counts this connection as unanswered: from the start of a
+        # connection attempt until the endpoint's first byte.
         self._unanswered: Address | None = None
+        # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
-        # The side that sent something since the last call of is_idle(), and the one before that.
+        # The side that last received data: since the last call of `is_idle`, and up to that call.
         self.sender: Side | None = None
         self._last_sender: Side | None = None
 
     def accepted(self) -> None:
+        """Starts looking for an endpoint, or resets the client's connection if the proxy is full."""
         transport = self.client.transport
         if transport is None:
             return
         if not self._proxy.admit(self):
             transport.abort()
             return
-        self._balancer.clients += 1
+        self._balancer.open_connections += 1
         self._task = asyncio.get_running_loop().create_task(self._connect(transport))
 
     async def _connect(self, transport: asyncio.Transport) -> None:
+        """Tries endpoints until one accepts. Resets the client's connection if none does in time."""
         loop = asyncio.get_running_loop()
-        accepted_at = begun = loop.time()
-        patience_s = _WAIT_FOR_ENDPOINT_S
+        accepted_at = loop.time()
+        # The timeouts count from here. It is moved forward after a wait for a Service that was scaled to
+        # zero.
+        started_at = accepted_at
+        max_wait_s = _WAIT_FOR_ENDPOINT_S
         peer = transport.get_extra_info("peername")
         client = str(peer[0]) if peer else ""
         tried: set[Address] = set()
         while not transport.is_closing():
             gate = self._balancer.gate
+            # A gate holds connections while the Service is scaled to zero, until a pod listens.
             if gate is not None and gate.holds:
                 if not await gate.hold(transport):
                     transport.abort()
                     return
                 self.client.read_again()
-                # A pod that has just started gets all held connections at once, and may overlook one.
-                begun = loop.time()
-                patience_s = _FIND_S if self._balancer.route.addresses else 0
+                # A pod that has just started gets all held connections at once, and its accept queue may
+                # overflow. So keep retrying for longer than usual.
+                started_at = loop.time()
+                max_wait_s = _TOTAL_TIMEOUT_S if self._balancer.route.addresses else 0
                 tried.clear()
                 continue
-            if (now := loop.time()) > begun + _FIND_S:
+            now = loop.time()
+            if now > started_at + _TOTAL_TIMEOUT_S:
                 transport.abort()
                 return
             address = self._balancer.choose(client, tried, now, self._proxy.unhealthy)
             if address is None:
-                # There is no endpoint, or none accepts. A program that restarts changes no EndpointSlice, so
-                # all are tried again.
+                # There is no endpoint, or none accepts. A restarting program may accept again without any
+                # change to the EndpointSlices, so all endpoints are retried after a pause.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
-                    begun = now
-                wait_s = min(begun + patience_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
+                    started_at = now
+                wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
                 if not await self._balancer.wait_for_change(wait_s):
                     transport.abort()
                     return
@@ -219,14 +237,14 @@ class Connection:
                 return
 
     async def _dial(self, address: Address, timeout_s: float) -> _Backend | None:
-        """Connects to an endpoint. None if it does not accept in time."""
+        """Connects to an endpoint. Returns None if it refuses, does not accept in time, or is removed."""
         backend = _Backend(self)
         # Counted before it is open, so that many clients at once do not all choose the same endpoint.
         self._balancer.connecting(address)
         self._unanswered = address
         try:
             async with asyncio.timeout(timeout_s):
-                await connect(partial(_same, backend), address.host, address.port)
+                await connect(lambda: backend, address.host, address.port)
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.
             self._release(address)
@@ -237,14 +255,14 @@ class Connection:
             self._release(address)
             raise
         if address not in self._balancer.route.addresses and backend.transport is not None:
-            # Removed meanwhile: it may be about to stop.
+            # The endpoint was removed while we connected, so its pod may be about to stop.
             self._release(address)
             backend.transport.abort()
             return None
         return backend
 
     def answered(self) -> None:
-        """The endpoint has sent something, or the connection to it has ended."""
+        """Records that the endpoint has sent data, or that the connection to it has ended."""
         if self._unanswered is not None:
             self._balancer.answered(self._unanswered)
             self._unanswered = None
@@ -257,7 +275,7 @@ class Connection:
         self._backend = backend
         self._address = address
         if backend.transport is None:
-            # It has closed the connection already. The client still gets what it sent.
+            # The endpoint has already closed the connection. The client still gets what the endpoint sent.
             self._release(address)
             self._address = None
             backend.join(self.client)
@@ -267,14 +285,14 @@ class Connection:
         self.client.join(backend)
         if self.client.transport is None:
             backend.transport.abort()
-        elif self.client.ended and backend.ended:
+        elif self.client.at_eof and backend.at_eof:
             backend.transport.close()
 
     def lost(self, side: Side) -> None:
         if side is self.client:
             if self._task is not None:
                 self._task.cancel()
-                self._balancer.clients -= 1
+                self._balancer.open_connections -= 1
                 self._balancer.used_at = asyncio.get_running_loop().time()
             self._proxy.dismiss(self)
         elif side is self._backend and self._address is not None:
@@ -282,13 +300,17 @@ class Connection:
             self._address = None
 
     def is_idle(self) -> bool:
-        """Whether nothing was sent since the last call, and the endpoint was the last to send."""
+        """Returns whether nothing was sent since the last call, and the endpoint was the last to send.
+
+        Then no request awaits a response, so a proxy that shuts down can close the connection.
+        """
         self._last_sender = self.sender or self._last_sender
-        quiet, self.sender = self.sender is None, None
-        return quiet and self._last_sender not in (None, self.client)
+        was_quiet = self.sender is None
+        self.sender = None
+        return was_quiet and self._last_sender not in (None, self.client)
 
     def close(self) -> None:
-        """Closes both sides after everything was sent."""
+        """Closes both sides once their buffered data has been sent."""
         for side in (self.client, self._backend):
             if side is not None and side.transport is not None:
                 side.transport.close()

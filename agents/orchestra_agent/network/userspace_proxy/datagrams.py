@@ -1,6 +1,7 @@
-"""Proxies UDP for Services.
+"""The UDP part of the agent's userspace proxy for Services. `proxy.py` creates its objects.
 
-Each client gets a flow: a socket of its own towards one endpoint, at which that endpoint's answers arrive.
+Each client address gets a *flow*: a socket of its own towards one endpoint, which the port's balancer
+chooses. The endpoint's replies arrive at that socket, and are sent on to the client.
 """
 
 import asyncio
@@ -8,7 +9,7 @@ import socket
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.sockets import datagram_socket
@@ -18,13 +19,16 @@ from orchestra_agent.network.userspace_proxy.balancer import Balancer
 log = get_logger("agent.proxy")
 
 FLOWS_MAX: Final = 1024
-# Source: RFC 4787, REQ-5.
+# A flow ends after this long without a datagram. Source: RFC 4787, REQ-5.
 _IDLE_S: Final = 120.0
 _DATAGRAM_BYTES: Final = 65_535
-# With this option a socket that is not connected hears of refusals too. Source: ip(7).
+# With this option, an unconnected socket also reports ICMP errors such as "port unreachable". Source: ip(7).
 _IP_RECVERR: Final = 11
 
-# Sends one datagram to an endpoint, and returns its flow, or None if there is no endpoint.
+# A client's (host, port), followed for IPv6 by the flow info and the scope id.
+_SocketAddress = tuple[str, int] | tuple[str, int, int, int]
+# Sends one particular datagram to an endpoint. Returns the flow that it used, or None if there is no
+# endpoint.
 Send = Callable[[], "_Flow | None"]
 
 
@@ -32,7 +36,9 @@ class Flows:
     """Tracks the flows of all ports. It ends idle ones, and the least recently used if there are too many."""
 
     def __init__(self) -> None:
+        # Each flow with the event loop time of its last datagram, the least recently used flow first.
         self._used: OrderedDict[_Flow, float] = OrderedDict()
+        # Fires when the oldest flow may have become idle. It is set whenever there are flows.
         self._timer: asyncio.TimerHandle | None = None
 
     def touch(self, flow: "_Flow") -> None:
@@ -62,7 +68,9 @@ class Flows:
 class DatagramPort:
     """Serves a bound UDP socket until `close`. A datagram is lost if a buffer is full.
 
-    `hold` is offered each datagram for a Service that wakes, with its size, and returns whether it takes it.
+    `balancer` returns the port's balancer, or None if the port has been removed. If the Service can scale to
+    zero, `hold` is called for each datagram with its size and a function that sends it. `hold` returns True
+    if it takes the datagram over, to send it once a pod has started.
     """
 
     def __init__(
@@ -74,7 +82,7 @@ class DatagramPort:
     ) -> None:
         self.socket = bound
         self.flows = flows
-        self.clients: dict[Any, _Flow] = {}
+        self.clients: dict[_SocketAddress, _Flow] = {}
         self._balancer = balancer
         self._hold = hold
         asyncio.get_running_loop().add_reader(bound.fileno(), self._read)
@@ -86,12 +94,13 @@ class DatagramPort:
             log.debug("a datagram is lost", why=error)
             return
         balancer = self._balancer()
-        if not (
-            balancer and balancer.gate and self._hold(balancer, len(data), partial(self._send, data, client))
-        ):
+        is_held = False
+        if balancer is not None and balancer.gate is not None:
+            is_held = self._hold(balancer, len(data), partial(self._send, data, client))
+        if not is_held:
             self._send(data, client)
 
-    def _send(self, data: bytes, client: Any) -> "_Flow | None":
+    def _send(self, data: bytes, client: _SocketAddress) -> "_Flow | None":
         try:
             flow = self._flow_of(client) if self.socket.fileno() >= 0 else None
         except OSError as error:
@@ -101,7 +110,7 @@ class DatagramPort:
             flow.send(data)
         return flow
 
-    def _flow_of(self, client: Any) -> "_Flow | None":
+    def _flow_of(self, client: _SocketAddress) -> "_Flow | None":
         balancer = self._balancer()
         flow = self.clients.get(client)
         if balancer is None:
@@ -109,8 +118,8 @@ class DatagramPort:
         if flow is not None:
             if flow.endpoint in balancer.route.addresses:
                 return flow
-            # The flow to an endpoint that has left is closed only now, at the client's next datagram, so that
-            # the endpoint's last answer could still arrive.
+            # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
+            # endpoint's last reply could still arrive.
             flow.close()
         endpoint = balancer.choose(client[0], set(), asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
@@ -125,7 +134,11 @@ class DatagramPort:
 
 
 class _Flow:
-    def __init__(self, port: DatagramPort, client: Any, balancer: Balancer, endpoint: Address) -> None:
+    """One client's socket towards one endpoint. It is in `port.clients` from its creation until `close`."""
+
+    def __init__(
+        self, port: DatagramPort, client: _SocketAddress, balancer: Balancer, endpoint: Address
+    ) -> None:
         if endpoint.host.startswith("127."):
             # A program that listens on 0.0.0.0 answers from 127.0.0.1, which a connected socket would refuse.
             self._socket = datagram_socket("127.0.0.1", 0)
@@ -140,8 +153,8 @@ class _Flow:
         self.balancer = balancer
         port.clients[client] = self
         balancer.connecting(endpoint)
-        # The flow counts as answered at once. Many protocols never answer, and a pod that stops must not wait
-        # for that.
+        # A terminating pod is not stopped until it has answered its new connections. Many UDP protocols never
+        # answer, so a flow counts as answered at once.
         balancer.answered(endpoint)
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
 

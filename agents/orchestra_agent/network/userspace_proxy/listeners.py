@@ -1,4 +1,8 @@
-"""Listens on the proxy's ports, and keeps trying those that another program has."""
+"""Opens and closes the listening sockets of the agent's userspace proxy, and retries ports that are in use.
+
+`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A `Place`
+is a (port, protocol, host) to listen at; an empty host stands for the node's address.
+"""
 
 import asyncio
 import errno
@@ -23,9 +27,9 @@ log = get_logger("agent.proxy")
 class NodePortListeners:
     """The listening sockets of the proxy.
 
-    `accept` makes the protocol for a TCP connection to a port, and `receive` serves the socket of a UDP port.
-    `on_port` is called with a port that cannot be listened on and the reason, and with "" as the reason once
-    it can.
+    `address` is the node's address. `accept` creates the protocol for a TCP connection, and `receive` serves
+    the socket of a UDP port. `on_port` is called with the reason when a port cannot be bound, and with ""
+    once it has been bound after all.
     """
 
     def __init__(
@@ -40,18 +44,20 @@ class NodePortListeners:
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
+        # Provides the TCP sockets. The agent sets a provider that keeps them open across its own restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
+        # The open ports. After an update, a wanted place is missing only if binding it has failed.
         self._servers: dict[ProxyPort, asyncio.Server | DatagramPort] = {}
-        # The places that the provider was last told to keep.
+        # The (host, port) pairs that the provider was last told to keep open; None before the first update.
         self._kept: list[tuple[str, int]] | None = None
-        # The ports that other programs have, each with the loop time of its last report.
+        # The places that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None
         self._retry_task: asyncio.Task[None] | None = None
         self._closed = False
-        # Two updates at once would find each other's ports taken.
+        # Serializes updates, because two at once would try to bind the same ports.
         self._updating = asyncio.Lock()
 
     @property
@@ -65,7 +71,7 @@ class NodePortListeners:
         await self._listen()
 
     async def move(self, address: str) -> None:
-        """Listens at another address. Connections to the old one stay open while they can."""
+        """Moves the node ports to a new address of the node. Open connections are left alone."""
         async with self._updating:
             if address == self._address:
                 return
@@ -83,9 +89,12 @@ class NodePortListeners:
         for port in set(self._servers) - self._wanted:
             self._servers.pop(port).close()
         self._reported = {port: at for port, at in self._reported.items() if port in self._wanted}
-        places = sorted((host or self._address, port) for port, kind, host in self._wanted if kind == "TCP")
+        places = sorted(
+            (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
+        )
         if places != self._kept:
-            # This also closes sockets that an earlier agent had, for Services that are gone.
+            # This also closes sockets from before the agent's restart, whose Services have been deleted
+            # since.
             await self.sockets.close_others(places)
             self._kept = places
         failed = False
@@ -108,9 +117,9 @@ class NodePortListeners:
         host = place.host or self._address
         if place.protocol == "UDP" and self._receive is not None:
             return self._receive(place, datagram_socket(host, place.port))
-        made = await self.sockets.listen(host, place.port)
+        listening = await self.sockets.listen(host, place.port)
         accept = partial(self._accept, place)
-        return await asyncio.get_running_loop().create_server(accept, sock=made, backlog=BACKLOG)
+        return await asyncio.get_running_loop().create_server(accept, sock=listening, backlog=BACKLOG)
 
     def _listen_again(self) -> None:
         self._retry = None
@@ -130,12 +139,12 @@ class NodePortListeners:
         self._on_port(place, why)
 
     def stop_accepting(self) -> None:
-        """Accepts no more connections. `close` follows."""
+        """Stops accepting connections. The caller must still call `close`."""
         for server in self._servers.values():
             server.close()
 
     async def close(self) -> None:
-        """Returns when the sockets are closed, and every connection has ended."""
+        """Closes the listening sockets, and waits until every connection has ended."""
         self._closed = True
         if self._retry is not None:
             self._retry.cancel()

@@ -1,8 +1,13 @@
-"""The node-port proxy: passes each connection to a node port on to an endpoint of its Service.
+"""The agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
-After `sync` an endpoint that is no longer ready gets no new connections, and keeps those that it has. It may
-not have accepted all of them yet, so it must not be stopped before it has begun to answer each: `sync`
-returns a task for that.
+It serves what the node's nftables rules cannot: node ports and host ports, and on a node without a pod
+network also the loopback addresses that replace cluster IPs (`network/fallback`). Its input is the catalog,
+the node's copy of all Services and EndpointSlices. A `Place` is a (port, protocol, host) to listen at, and a
+`Route` is a place with its endpoints.
+
+After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. It may not
+have accepted all of them yet, so its pod must not be stopped before it has sent a first byte on each. `sync`
+returns a task that waits for that.
 """
 
 import asyncio
@@ -27,30 +32,35 @@ if TYPE_CHECKING:
     from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
 CONNECTIONS_MAX = 4096
-# How long an endpoint that is removed has to answer its last connections.
+# How long `sync`'s task waits for a removed endpoint to answer its last connections.
 _LAST_ANSWER_S = 1.0
-# How long answers may take when the agent ends.
+# How long open connections may take to become idle when the agent shuts down, and how often that is checked.
 _DRAIN_S = 2.0
 _DRAIN_CHECK_S = 0.1
 
 
 class NodePortProxy:
-    """All node ports of one node. Changes of Services and EndpointSlices take effect at the next `sync`."""
+    """Serves all proxied ports of one node. Changes in the catalog take effect at the next `sync`."""
 
     def __init__(
         self, node: str, address: str, rng: random.Random | None = None, catalog: ServiceCatalog | None = None
     ) -> None:
         self._node = node
-        # The node's zone, for topology hints. A change counts from the next `serve_only` on.
+        # The node's zone, for topology hints. After changing it, call `serve_only` to recompute all routes.
         self.zone = ""
         self._rng = rng or random.Random()
         self.catalog = catalog or ServiceCatalog()
+        # The keys whose routes the next `sync` recomputes. A key is a Service's (namespace, name), or ("",
+        # uid) for the host ports of a pod.
         self._changed_services: set[ServiceKey] = set()
         self.catalog.subscribe(self._changed_services.add)
+        # The places that each key last asked for. If two keys ask for one place, its balancer serves the
+        # later.
         self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
-        # By the pod's uid, with the namespace "", which no Service has.
+        # The routes for pods' host ports, by ("", uid).
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
         self._balancers: dict[ProxyPort, Balancer] = {}
+        # Whether the listening sockets may differ from those that `_balancers` needs.
         self._places_changed = True
         self._syncing = asyncio.Lock()
         self._flows = Flows()
@@ -58,26 +68,31 @@ class NodePortProxy:
             address, self._accept, self._report_port, self._rng, self._receive
         )
         self._connections: set[Connection] = set()
-        self._answers: set[asyncio.Task[None]] = set()
+        # The unfinished tasks that `sync` has returned.
+        self._answer_waits: set[asyncio.Task[None]] = set()
         self.unhealthy = UnhealthyEndpoints(self._endpoints, self._rng)
         self._closed = False
-        # Called with a Service whose node port cannot be listened on, the port, and why; with "" once it can.
+        # Called with a Service, a port that cannot be bound, and the reason; and with "" once it has been
+        # bound.
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
-        self._sleepers: Callable[[], Sleepers] | None = None
+        self._get_waker: Callable[[], Sleepers] | None = None
 
-    def wake_by(self, sleepers: "Callable[[], Sleepers]") -> None:
-        """Holds the connections to Services that sleep. `sleepers` is called for the first one that wakes."""
-        self._sleepers = sleepers
+    def wake_by(self, get_waker: "Callable[[], Sleepers]") -> None:
+        """Makes the proxy hold connections to Services that are scaled to zero, and wake those Services.
+
+        `get_waker` is not called until the proxy serves a Service that can scale to zero.
+        """
+        self._get_waker = get_waker
 
     @cached_property
     def sleeping(self) -> "SleepingPorts":
-        """What the proxy holds for Services that sleep. The first use loads it, and needs `wake_by`."""
+        """The proxy's support for scaling to zero. It needs `enable_scale_to_zero`, and loads lazily."""
         from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
-        assert self._sleepers is not None
-        return SleepingPorts(self._sleepers(), self._balancers_of)
+        assert self._get_waker is not None
+        return SleepingPorts(self._get_waker(), self._balancers_of)
 
     def use_sockets(self, provider: SocketProvider) -> None:
         """Makes the proxy get its listening sockets from `provider`. Call it before the first `sync`."""
@@ -86,7 +101,7 @@ class NodePortProxy:
     def serve_only(self, serves: Callable[[core.Service], bool]) -> None:
         """Serves only the Services for which `serves` is true, from the next `sync` on.
 
-        The others are left to the kernel.
+        The other Services are left to the nftables rules.
         """
         self._serves = serves
         self._changed_services.update(self.catalog.service_keys())
@@ -100,7 +115,7 @@ class NodePortProxy:
         self._changed_services.update(self.catalog.service_keys())
 
     def set_host_ports(self, uid: str, ports: Mapping[ProxyPort, Address]) -> None:
-        """Serves a pod's hostPorts from the next `sync` on, in place of those that it had."""
+        """Replaces the host ports that are served for a pod, from the next `sync` on."""
         key = ("", uid)
         self._host_ports.pop(key, None)
         if ports:
@@ -108,26 +123,26 @@ class NodePortProxy:
         self._changed_services.add(key)
 
     def reroute(self, key: ServiceKey) -> None:
-        """Has the next `sync` compute a Service's routes again."""
+        """Makes the next `sync` recompute a Service's routes."""
         self._changed_services.add(key)
 
     async def move(self, address: str) -> None:
-        """Listens at another address of the node."""
+        """Moves the node ports to a new address of the node."""
         await self._listeners.move(address)
 
     # -- routes ----------------------------------------------------------------------------------
 
     async def sync(self) -> "asyncio.Task[None] | None":
-        """Puts changes into effect: endpoints at once, then listening sockets.
+        """Applies all changes: first the endpoints, without yielding, and then the listening sockets.
 
-        Returns a task that ends when removed endpoints have begun to answer each connection that they were
-        given, None if they have. Bound: 1 s.
+        Returns a task that ends when the removed endpoints have sent a first byte on each of their
+        connections, or after 1 s. Returns None if there is nothing to wait for.
         """
         answers: list[asyncio.Future[None]] = []
         while self._changed_services:
             key = self._changed_services.pop()
             answers += self._set_routes(key, self._routes(key))
-        # A caller that has changed nothing also waits for the sockets of an earlier one.
+        # Through the lock, a call without changes still waits until a concurrent call has opened its sockets.
         async with self._syncing:
             if self._places_changed:
                 self._places_changed = False
@@ -140,12 +155,13 @@ class NodePortProxy:
         if not answers:
             return None
         waiting = asyncio.get_running_loop().create_task(_wait_for(answers))
-        self._answers.add(waiting)
-        waiting.add_done_callback(self._answers.discard)
+        self._answer_waits.add(waiting)
+        waiting.add_done_callback(self._answer_waits.discard)
         return waiting
 
     def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
-        if not key[0]:
+        namespace, _ = key
+        if not namespace:
             return self._host_ports.get(key, [])
         if self._router is not None:
             return self._router(key)
@@ -156,7 +172,7 @@ class NodePortProxy:
         return routes_of(service, slices, self._node, zone=self.zone, offline=self.catalog.offline)
 
     def _set_routes(self, key: ServiceKey, routes: list[ProxyRoute]) -> list[asyncio.Future[None]]:
-        """Changes a Service's ports. Returns the answers that removed endpoints still owe."""
+        """Replaces a Service's routes. Returns futures for the first answers of the removed endpoints."""
         answers: list[asyncio.Future[None]] = []
         wanted = {route.proxy_port: route for route in routes}
         for place in self._ports_of.get(key, set()) - set(wanted):
@@ -173,12 +189,12 @@ class NodePortProxy:
                 self._balancers[place] = Balancer(route, self._rng)
                 self._places_changed = True
             else:
-                left = set(balancer.route.addresses) - set(route.addresses)
+                removed_addresses = set(balancer.route.addresses) - set(route.addresses)
                 self._places_changed |= route.listens != balancer.route.listens
                 if balancer.gate is not None and route.service != balancer.route.service:
                     self.sleeping.forget(balancer)
                 balancer.set_route(route)
-                answers += balancer.first_answers(left)
+                answers += balancer.first_answers(removed_addresses)
         if wanted:
             self._ports_of[key] = set(wanted)
         else:
@@ -187,17 +203,18 @@ class NodePortProxy:
         return answers
 
     def _set_gates(self, key: ServiceKey) -> None:
-        wakes = self._sleepers is not None and self.catalog.scales_to_zero(key)
+        """Gives the ports of a Service that can scale to zero their gates, which hold connections."""
+        can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
-            balancer.may_be_asleep = wakes and self.catalog.offline
-            if wakes:
-                self.sleeping.follow(balancer, sleeps=self.catalog.is_asleep(key))
+            balancer.may_be_asleep = can_sleep and self.catalog.offline
+            if can_sleep:
+                self.sleeping.update(balancer, sleeps=self.catalog.is_asleep(key))
             elif balancer.gate is not None:
                 self.sleeping.forget(balancer)
 
     def _balancers_of(self, key: ServiceKey) -> list[Balancer]:
-        found = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
-        return [each for each in found if each is not None and each.route.service == key]
+        balancers = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
+        return [each for each in balancers if each is not None and each.route.service == key]
 
     def _endpoints(self) -> set[Address]:
         routes = (balancer.route for place, balancer in self._balancers.items() if place.protocol == "TCP")
@@ -205,7 +222,10 @@ class NodePortProxy:
 
     def _report_port(self, place: ProxyPort, why: str) -> None:
         balancer = self._balancers.get(place)
-        if balancer is not None and (service := self.catalog.service(balancer.route.service)) is not None:
+        if balancer is None:
+            return
+        service = self.catalog.service(balancer.route.service)
+        if service is not None:
             self.on_port(service, place.port, why)
 
     # -- connections -----------------------------------------------------------------------------
@@ -220,14 +240,14 @@ class NodePortProxy:
         return self.sleeping.hold_datagram(port, size, send)
 
     def admit(self, connection: Connection) -> bool:
-        """Counts a new connection. False if there are too many, or the proxy ends."""
+        """Registers a new connection. Returns False if there are too many, or if the proxy is closed."""
         if self._closed or len(self._connections) >= CONNECTIONS_MAX:
             return False
         self._connections.add(connection)
         return True
 
     def dismiss(self, connection: Connection) -> None:
-        """A connection has ended."""
+        """Unregisters a connection that has ended."""
         self._connections.discard(connection)
 
     def ports(self) -> list[int]:
@@ -239,11 +259,11 @@ class NodePortProxy:
         return sum(balancer.waiting for balancer in self._balancers.values())
 
     def in_flight(self) -> dict[ProxyPort, dict[Address, int]]:
-        """Open connections and UDP flows by port and endpoint."""
+        """Returns the number of open connections and UDP flows, by place and endpoint."""
         return {port: dict(balancer.active) for port, balancer in self._balancers.items()}
 
     async def drain(self) -> None:
-        """Accepts no more connections, and waits for answers that are being sent. Bound: 2 s."""
+        """Stops accepting, and closes each connection once it is idle. Gives up after 2 s."""
         self._listeners.stop_accepting()
         until = asyncio.get_running_loop().time() + _DRAIN_S
         if self._listeners.ports:
@@ -259,7 +279,7 @@ class NodePortProxy:
         """Drains, then ends every connection."""
         await self.drain()
         self._closed = True
-        for task in self._answers:
+        for task in self._answer_waits:
             task.cancel()
         for connection in list(self._connections):
             connection.abort()
@@ -271,7 +291,7 @@ class NodePortProxy:
 
 
 async def _wait_for(answers: list[asyncio.Future[None]]) -> None:
-    # asyncio.wait does not cancel them at the timeout: others may wait for the same ones.
+    # asyncio.wait does not cancel the futures at the timeout, which matters because callers share them.
     await asyncio.wait(answers, timeout=_LAST_ANSWER_S)
 
 

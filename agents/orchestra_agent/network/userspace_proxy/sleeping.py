@@ -1,6 +1,11 @@
-"""The userspace proxy's part in scaling to zero: it holds what comes for sleeping Services, and reports use.
+"""The userspace proxy's part in scaling to zero (docs/scale-to-zero.md).
 
-The proxy loads this module with its first Service that wakes.
+A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
+datagrams, asks the leading master to wake it, and delivers them once a pod listens. The proxy also reports
+how long each Service has been idle.
+
+A port is represented by its balancer. Its *gate* tracks whether traffic must be held, and holds the TCP
+connections; datagrams are queued here. `proxy.py` loads this module for the first Service that can sleep.
 """
 
 import asyncio
@@ -16,62 +21,71 @@ from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.balancer import Balancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send
 
-# The bytes of the held datagrams of one port, and of all ports.
+# The limits on the bytes of held datagrams: for one port, and for all ports.
 PORT_BYTES_MAX = 256 << 10
 _BYTES_MAX = 4 << 20
-# What a held datagram takes beside its content.
+# The memory that is counted for a held datagram in addition to its payload.
 OVERHEAD_BYTES: Final = 512
-# The first and the longest wait for the refusal of a datagram. Linux sends another machine six refusals at
-# once, and then one a second.
-_HASTE_S = 0.01
-_PAUSE_S = 1.1
+# The first and the longest wait for an ICMP "port unreachable" after sending a datagram. Linux sends another
+# machine a burst of six such errors, and then one per second.
+_REFUSAL_WAIT_MIN_S = 0.01
+_REFUSAL_WAIT_MAX_S = 1.1
 
 
 class _Datagram(NamedTuple):
+    # The event loop time at which it is dropped.
     expires_at: float
+    # In bytes, including OVERHEAD_BYTES.
     size: int
     send: Send
 
 
 class _Datagrams:
-    """The held datagrams of one port, from the oldest on, and the task that delivers them."""
+    """The held datagrams of one port, oldest first, and the task that delivers them."""
 
     def __init__(self) -> None:
         self.queue: deque[_Datagram] = deque()
+        # The sum of the sizes in `queue`.
         self.size = 0
+        # Set when the port's gate opens.
         self.opened = asyncio.Event()
         self.task: asyncio.Task[None] | None = None
 
 
 class SleepingPorts:
-    """Gives gates to the ports of Services that wake. `ports_of` returns the balancers of a Service."""
+    """Manages the ports of Services that can sleep. `ports_of` returns the balancers of a Service."""
 
-    def __init__(self, sleepers: Sleepers, ports_of: Callable[[ServiceKey], Iterable[Balancer]]) -> None:
-        self.room = HeldConnections(sleepers.wake)
+    def __init__(self, waker: Sleepers, ports_of: Callable[[ServiceKey], Iterable[Balancer]]) -> None:
+        self.held_connections = HeldConnections(waker.wake)
         self._ports_of = ports_of
         self._now = asyncio.get_running_loop().time
+        # A port has an entry exactly while its delivery task runs. New datagrams then queue up, to stay in
+        # order.
         self._datagrams: dict[Balancer, _Datagrams] = {}
+        # The sum of the sizes of all held datagrams.
         self._size = 0
-        sleepers.add_source(self.idle_ms)
+        waker.add_source(self.idle_ms)
 
-    def follow(self, port: Balancer, *, sleeps: bool) -> None:
-        """Takes the new route of a port whose Service wakes."""
+    def update(self, port: Balancer, *, sleeps: bool) -> None:
+        """Creates or updates a port's gate after its route has changed. The port's Service can sleep."""
         if port.gate is None:
             opened = partial(self._release, port)
-            port.gate = Gate(self.room, "/".join(port.route.service), opened, waits_for_half_closed=True)
+            port.gate = Gate(
+                self.held_connections, "/".join(port.route.service), opened, waits_for_half_closed=True
+            )
         addresses = [(each.host, each.port) for each in port.route.addresses]
         port.gate.follow(sleeps and not addresses, addresses)
         self._release(port)
 
     def forget(self, port: Balancer) -> None:
-        """Ends the holding at a port that is gone, or whose Service no longer wakes."""
+        """Stops holding traffic at a port that was removed, or whose Service can no longer sleep."""
         if port.gate is not None:
             port.gate.close()
             self._release(port)
             port.gate = None
 
     def hold_datagram(self, port: Balancer, size: int, send: Send) -> bool:
-        """Takes a datagram that has to wait, and returns whether it has. One beyond the bounds is lost."""
+        """Queues a datagram if it has to wait, and returns whether it has to. Over a limit, it is dropped."""
         held = self._datagrams.get(port)
         if held is None:
             if port.gate is None or not port.gate.holds:
@@ -80,28 +94,31 @@ class SleepingPorts:
             held.task = asyncio.create_task(self._deliver(port, held))
         size += OVERHEAD_BYTES
         if held.size + size <= PORT_BYTES_MAX and self._size + size <= _BYTES_MAX:
-            held.queue.append(_Datagram(self._now() + self.room.hold_s, size, send))
+            held.queue.append(_Datagram(self._now() + self.held_connections.hold_s, size, send))
             held.size += size
             self._size += size
         port.used_at = self._now()
         if port.gate is not None and port.gate.is_asleep:
-            self.room.wake(port.gate.service)
+            self.held_connections.wake(port.gate.service)
         return True
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
-        """Returns for how long the proxy has carried nothing for each Service that it has ever served."""
+        """Returns the idle time of each Service (NAMESPACE/NAME) that has ever had traffic here."""
         now = self._now()
-        found = {}
+        idle_ms = {}
         for service in services:
             namespace, _, name = service.partition("/")
-            # Where a pod has taken the proxy's port, its connections pass unseen.
+            # If the proxy does not listen on a port, a pod may be getting its connections directly. The proxy
+            # cannot see those, so the port counts as in use.
             times = [
-                now if port.clients or port in self._datagrams or not port.route.listens else port.used_at
+                now
+                if port.open_connections or port in self._datagrams or not port.route.listens
+                else port.used_at
                 for port in self._ports_of((namespace, name))
             ]
             if used_at := max(times, default=0):
-                found[service] = int((now - used_at) * 1000)
-        return found
+                idle_ms[service] = int((now - used_at) * 1000)
+        return idle_ms
 
     def _release(self, port: Balancer) -> None:
         if port.gate is not None and not port.gate.is_shut:
@@ -112,15 +129,15 @@ class SleepingPorts:
     async def _deliver(self, port: Balancer, held: _Datagrams) -> None:
         """Sends a port's held datagrams once its Service is awake.
 
-        A pod without a readiness probe is ready before it listens. So the oldest datagram is sent until the
-        pod's kernel no longer refuses it, and only then the others.
+        A pod without a readiness probe is ready before it listens. So the oldest datagram is sent repeatedly
+        until the pod's kernel no longer refuses it, and only then are the others sent.
         """
-        pause_s = _HASTE_S
+        pause_s = _REFUSAL_WAIT_MIN_S
         while held.queue:
             if held.queue[0].expires_at <= self._now():
                 self._take(held)
             elif port.gate is not None and port.gate.holds:
-                self.room.wake(port.gate.service)
+                self.held_connections.wake(port.gate.service)
                 held.opened.clear()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(REPEAT_S):
@@ -128,7 +145,7 @@ class SleepingPorts:
             else:
                 flow = held.queue[0].send()
                 await asyncio.sleep(pause_s)
-                pause_s = min(pause_s * 2, _PAUSE_S)
+                pause_s = min(pause_s * 2, _REFUSAL_WAIT_MAX_S)
                 if flow is None or not flow.is_refused:
                     self._take(held)
                     while held.queue:

@@ -1,7 +1,8 @@
-"""Endpoints that have just refused a connection, or did not answer. The proxy chooses them last.
+"""Passive health checking for the agent's userspace proxy: tracks the endpoints that failed to accept.
 
-Each is dialled in the background until it accepts, so that no client has to try. This works without a master,
-too, when nobody removes dead endpoints from the EndpointSlices.
+An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
+background task probes it until it accepts, so that no client has to try it. This also works while no master
+is reachable to remove dead endpoints from the EndpointSlices.
 """
 
 import asyncio
@@ -14,23 +15,23 @@ from orchestra.aio.backoff import Backoff
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address
 
-# Errors of a machine that does not answer, rather than a program on it.
+# Errors which mean that a whole machine is unreachable, rather than one program on it.
 UNREACHABLE: Final = (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH)
+# Further endpoints are not marked as unhealthy.
 _ENDPOINTS_MAX: Final = 256
+# The interval between probes backs off from the first value to the second.
 _PROBE_MS_MIN: Final = 400
 _PROBE_MS_MAX: Final = 10_000
 _PROBE_TIMEOUT_S: Final = 1.0
 
 
 class UnhealthyEndpoints:
-    """The set of unhealthy endpoints. `endpoints` returns all endpoints that the proxy routes to.
-
-    Bound: 256 endpoints, each dialled every 10 s after some quicker tries.
-    """
+    """The set of unhealthy endpoints. `endpoints` returns all endpoints that the proxy routes to."""
 
     def __init__(self, endpoints: Callable[[], Iterable[Address]], rng: random.Random) -> None:
         self._endpoints = endpoints
         self._rng = rng
+        # An endpoint is unhealthy exactly as long as its probe task runs.
         self._probes: dict[Address, asyncio.Task[None]] = {}
         self._closed = False
 
@@ -41,10 +42,10 @@ class UnhealthyEndpoints:
         return bool(self._probes)
 
     def add(self, address: Address, *, unreachable: bool) -> None:
-        """Notes an endpoint that did not accept a connection.
+        """Marks an endpoint that did not accept a connection as unhealthy.
 
-        `unreachable` says that it did not even refuse it. Its machine may then be down, so the other
-        endpoints there are unhealthy too until they answer a probe, which is sent at once.
+        `unreachable` means that it did not even refuse the connection. Its machine may then be down, so the
+        other endpoints at the same IP address are marked too, and are probed at once.
         """
         if address in self._probes:
             return
@@ -70,7 +71,7 @@ class UnhealthyEndpoints:
                 return
 
     async def close(self) -> None:
-        """Ends the probes."""
+        """Cancels the probes."""
         self._closed = True
         probes = list(self._probes.values())
         for probe in probes:
