@@ -89,7 +89,7 @@ class MasterHandler:
 
     def ask_idle(self, query: wire.IdleQuery) -> None:
         """Reports for how long Services whose pods may sleep have been unused."""
-        self._parts.sleep.ask(query)
+        self._parts.sleep.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Dials the stream of a command, log or port-forward, or sends the pods' usage."""

@@ -22,7 +22,7 @@ from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.ingress.loader import ProxySwitch
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import PortReservations
-from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
+from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
@@ -74,8 +74,8 @@ class Parts:
             doubted=lambda stub: channel_of(stub).wait_until_unresponsive(),
             has_streams=lambda: self.streams.is_busy,
         )
-        self.sleep = SleepSwitch(self.proxy.catalog, self.session.outbox)
-        self.proxy.wake_by(lambda: self.sleep.sleepers)
+        self.sleep = ScaleToZeroLoader(self.proxy.catalog, self.session.outbox)
+        self.proxy.enable_scale_to_zero(lambda: self.sleep.waker)
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         self.events = EventCorrelator(settings.name, self.clock)
@@ -116,7 +116,7 @@ class Parts:
         )
         self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
-        self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
+        self.sleep.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
         backoff = BackoffPlan(
             settings.backoff_initial_ms * NS_PER_MS,

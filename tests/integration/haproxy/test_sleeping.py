@@ -15,7 +15,7 @@ from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.ingress.endpoints import Standpoint, endpoints, waking
 from orchestra_agent.network.ingress.haproxy.desired import Address, Wanted, host_key, service_ports
 from orchestra_agent.network.ingress.sleeping import SleepingRoutes
-from orchestra_agent.network.scale_to_zero.waker import Sleepers
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration.haproxy.rig import PLAIN, UPGRADE, Rig, backend, host, pem, rule
@@ -29,7 +29,7 @@ class Node:
 
     def __init__(self, rig: Rig) -> None:
         self.rig, self.catalog, self.outbox = rig, ServiceCatalog(), Outbox(asyncio.Event())
-        self.sleepers = Sleepers(self.catalog, self.outbox)
+        self.sleepers = ServiceWaker(self.catalog, self.outbox)
         self._changed, self._lock, self._woken = asyncio.Event(), asyncio.Lock(), set()
         self.routes = SleepingRoutes(
             self.sleepers, self.catalog, rig.folder, rig.proxy.counters, self._changed.set

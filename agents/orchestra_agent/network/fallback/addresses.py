@@ -5,7 +5,7 @@ On a node without a pod network, the agent's userspace proxy serves each Service
 
 While the proxy listens on a port at any address, no other program can bind that port at 0.0.0.0. So the proxy
 uses the Service's own port only if no other program needs it. Otherwise it *cedes* the port, and listens on a
-*substitute* port. A `Place` is a (port, protocol, host) at which something listens.
+*substitute* port. A *place* (`ProxyPort`) is a (port, protocol, host) at which something listens.
 """
 
 import errno
@@ -50,16 +50,16 @@ class Assignment:
 
 
 @dataclass(slots=True)
-class Plan:
+class LoopbackPlan:
     """How one Service is served at its loopback address."""
 
     # The loopback address.
     host: str
     # For each port of the Service, where clients are told to connect: its substitute if it has one.
-    told: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
+    advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # Where the proxy listens. An advertised place is missing if the Service has no endpoint yet, or if a pod
     # listens on the port or is about to.
-    listen: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
+    listening: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # A copy of `Assignment.ceded`.
     ceded: dict[str, str] = field(default_factory=dict)
     # True if a pod is about to listen on one of the ports, so that the plan must be computed again soon.
@@ -110,7 +110,7 @@ class LoopbackAddresses:
         service: core.Service,
         slices: Collection[discovery.EndpointSlice],
         awaited: Collection[ProxyPort],
-    ) -> Plan | None:
+    ) -> LoopbackPlan | None:
         """Decides where a Service is served, or returns None if its ports would exceed PORTS_MAX.
 
         `awaited` has the places at which pods of this machine are about to listen.
@@ -119,7 +119,7 @@ class LoopbackAddresses:
         assignment = self._assign(service, ports)
         if assignment is None:
             return None
-        plan = Plan(self._host(assignment.low))
+        plan = LoopbackPlan(self._host(assignment.low))
         for name, port in ports.items():
             own = ProxyPort(port.port, port.protocol or "TCP", plan.host)
             error = self._probe_bind(own)
@@ -149,11 +149,11 @@ class LoopbackAddresses:
                 if pod_hosts and errno.EADDRINUSE not in bind_errors:
                     plan.waits_for_pod = True
                 else:
-                    plan.listen.append((own, port))
+                    plan.listening.append((own, port))
             advertised = own._replace(port=assignment.substitutes.get(name, own.port))
-            plan.told.append((advertised, port))
+            plan.advertised.append((advertised, port))
             if advertised != own:
-                plan.listen.append((advertised, port))
+                plan.listening.append((advertised, port))
         plan.ceded = dict(assignment.ceded)
         return plan
 
@@ -199,7 +199,7 @@ class LoopbackAddresses:
         return f"127.{self._block}.{low >> 8}.{low & 0xFF}"
 
 
-def is_same_port(one: Place, other: Place) -> bool:
+def is_same_port(one: ProxyPort, other: ProxyPort) -> bool:
     """Returns whether two places have the same port number and protocol, at whatever addresses."""
     return one.port == other.port and one.protocol == other.protocol
 

@@ -13,7 +13,7 @@ from orchestra.pb import core, discovery
 _HEADING: Final = "\n# Services. The node's agent rewrites everything below.\n"
 
 
-class Name(NamedTuple):
+class HostsEntry(NamedTuple):
     """One name of a Service, with the address that it stands for."""
 
     address: str
@@ -22,13 +22,13 @@ class Name(NamedTuple):
     namespace: str
 
 
-def wants_names(pod: core.Pod) -> bool:
+def wants_service_names(pod: core.Pod) -> bool:
     """Returns whether the pod's dnsPolicy asks for the names of the cluster's Services."""
     policy = pod.spec.dnsPolicy or "ClusterFirst"
     return policy == "ClusterFirstWithHostNet" or (policy == "ClusterFirst" and not pod.spec.hostNetwork)
 
 
-def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> list[Name]:
+def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> list[HostsEntry]:
     """Returns the names of a headless Service and of its ready pods."""
     meta = service.metadata
     entries = set()
@@ -37,15 +37,15 @@ def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSli
             continue
         for endpoint in slice_.endpoints:
             if endpoint.addresses and is_ready(endpoint):
-                entries.add(Name(endpoint.addresses[0], meta.name, meta.namespace))
+                entries.add(HostsEntry(endpoint.addresses[0], meta.name, meta.namespace))
                 if endpoint.hostname:
                     entries.add(
-                        Name(endpoint.addresses[0], f"{endpoint.hostname}.{meta.name}", meta.namespace)
+                        HostsEntry(endpoint.addresses[0], f"{endpoint.hostname}.{meta.name}", meta.namespace)
                     )
     return sorted(entries)
 
 
-def with_names(text: str, names: Iterable[Name], namespace: str, domain: str) -> str:
+def with_service_names(text: str, names: Iterable[HostsEntry], namespace: str, domain: str) -> str:
     """Returns the text of a hosts file with these names of Services in place of the earlier ones.
 
     `namespace` is the pod's namespace, whose Services also get their short names. The file is rewritten in
@@ -73,7 +73,7 @@ def with_names(text: str, names: Iterable[Name], namespace: str, domain: str) ->
     return "".join([head, _HEADING, *output, *reversed(to_add)]).rstrip("\n") + "\n"
 
 
-def _line(entry: Name, pod_namespace: str, domain: str, taken: set[str]) -> str:
+def _line(entry: HostsEntry, pod_namespace: str, domain: str, taken: set[str]) -> str:
     qualified = f"{entry.name}.{entry.namespace}"
     forms = [f"{qualified}.svc.{domain}", f"{qualified}.svc", qualified]
     if entry.namespace == pod_namespace:

@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.pb import core
-from orchestra_agent.network.fallback.hosts import wants_names, with_names
+from orchestra_agent.network.fallback.hosts import wants_service_names, with_service_names
 from orchestra_agent.network.fallback.services import LoopbackServices
 from orchestra_agent.runtime.contract import RuntimeFailure
 
@@ -53,12 +53,12 @@ class HostsFiles:
         """Updates one pod's file. It writes in place, because containers would not see a replaced file."""
         meta = pod.metadata
         try:
-            descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_names(pod) else None
+            descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_service_names(pod) else None
             if descriptor is None:
                 return
             with open(descriptor, "r+b") as file:  # noqa: ASYNC230 - the file is in memory
                 before = file.read(_FILE_BYTES_MAX).decode("latin-1")
-                after = with_names(before, self._services.names(), meta.namespace, self._domain())
+                after = with_service_names(before, self._services.names(), meta.namespace, self._domain())
                 if after != before:
                     file.seek(0)
                     file.write(after.encode("latin-1", "replace"))

@@ -28,7 +28,7 @@ _TIMEOUT_S: Final = 2.0
 _REQUEST_BYTES: Final = 128
 
 
-class Block:
+class LoopbackBlock:
     """The reservation of the block numbered `wanted`, or else of the next free one. Raises: OSError."""
 
     def __init__(self, wanted: int) -> None:
@@ -76,7 +76,7 @@ class Block:
         self._socket.close()
 
 
-async def make_way(place: ProxyPort) -> None:
+async def ask_agents_to_free_port(place: ProxyPort) -> None:
     """Asks all agents on the machine to stop listening on a port, and waits up to 2 s until they have."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _TIMEOUT_S

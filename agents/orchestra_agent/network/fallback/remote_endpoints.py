@@ -12,7 +12,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.services.endpoints import Address
 
 
-class Detours:
+class NodePortDetours:
     """Maps pod addresses that this node cannot reach to the addresses of the nodes that have them.
 
     `nodes` are all nodes that have pod CIDRs, and `own_name` is this node's name. `reaches` takes a node's

@@ -1,11 +1,12 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
 `loader.py` starts this on a node without a pod network, and on an ordinary user's node, whose pod network is
-*hidden* in a separate network namespace (`netns.node.ranges` has its addresses). The module computes the
+*hidden* in a separate network namespace (`netns.pod_network`). The module computes the
 proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
 
-A `Place` is a (port, protocol, host) to listen at, and a `Route` is a place with its endpoints. A Service's
-*plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the proxy listens.
+A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
+A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the
+proxy listens.
 """
 
 import asyncio
@@ -23,13 +24,13 @@ from orchestra_agent.network.fallback.addresses import (
     PORTS_MAX,
     Assignment,
     LoopbackAddresses,
-    Plan,
+    LoopbackPlan,
     decode_assignments,
     is_same_port,
 )
-from orchestra_agent.network.fallback.hosts import Name, headless_names
-from orchestra_agent.network.fallback.loopback_block import Block
-from orchestra_agent.network.fallback.remote_endpoints import Detours
+from orchestra_agent.network.fallback.hosts import HostsEntry, headless_names
+from orchestra_agent.network.fallback.loopback_block import LoopbackBlock
+from orchestra_agent.network.fallback.remote_endpoints import NodePortDetours
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.services.endpoints import (
@@ -94,15 +95,15 @@ class LoopbackServices:
             assignments = {}
         if idle:
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
-        self._block = Block(block_number)
+        self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)
-        self._detours = Detours()
+        self._detours = NodePortDetours()
         # This node's topology zone.
         self._zone = ""
         # The Services that have a loopback address.
-        self._plans: dict[ServiceKey, Plan] = {}
+        self._plans: dict[ServiceKey, LoopbackPlan] = {}
         # The /etc/hosts entries of each headless Service that has any.
-        self._headless: dict[ServiceKey, list[Name]] = {}
+        self._headless: dict[ServiceKey, list[HostsEntry]] = {}
         # An ordered set of the Services that need an address but would exceed PORTS_MAX. None is in `_plans`.
         self._without_room: dict[ServiceKey, None] = {}
         # The places at which pods are about to listen, each with the event loop time until which it is kept
@@ -114,16 +115,16 @@ class LoopbackServices:
         self._needs_poll = asyncio.Event()
         # Set when the result of `names` has changed.
         self.names_changed = asyncio.Event()
-        proxy.route_by(self._routes)
+        proxy.set_router(self._routes)
         # This frees the addresses of Services that were deleted while the agent was down.
         for key in assignments:
             proxy.reroute(key)
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
         """Applies the pod CIDRs and zones of all nodes. The caller must then `sync` the proxy."""
-        self._detours = Detours(nodes, self._node, reaches=_can_reach_pods_of)
+        self._detours = NodePortDetours(nodes, self._node, reaches=_can_reach_pods_of)
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
-        self._proxy.route_by(self._routes)
+        self._proxy.set_router(self._routes)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Returns the place at which programs on this machine reach each port of a Service."""
@@ -131,11 +132,11 @@ class LoopbackServices:
         if key not in self._plans and key not in self._without_room:
             # A container may start before the proxy has seen the Service.
             self._update_plan(key, service)
-        return self._plans[key].told if key in self._plans else []
+        return self._plans[key].advertised if key in self._plans else []
 
-    def names(self) -> list[Name]:
+    def names(self) -> list[HostsEntry]:
         """Returns the entries for pods' /etc/hosts."""
-        entries = [Name(plan.host, name, namespace) for (namespace, name), plan in self._plans.items()]
+        entries = [HostsEntry(plan.host, name, namespace) for (namespace, name), plan in self._plans.items()]
         entries += itertools.islice(itertools.chain(*self._headless.values()), _HEADLESS_NAMES_MAX)
         return entries
 
@@ -145,7 +146,7 @@ class LoopbackServices:
 
     def close(self) -> None:
         """Withdraws the routes and releases the block. The proxy's next `sync` closes the sockets."""
-        self._proxy.route_by(None)
+        self._proxy.set_router(None)
         self._block.close()
 
     # -- routes ----------------------------------------------------------------------------------
@@ -162,7 +163,7 @@ class LoopbackServices:
         if service is not None:
             if service.spec.clusterIP == "None":
                 names = self._reachable_headless_names(key, headless_names(service, slices))
-            places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
+            places = node_ports(service) + (self._plans[key].listening if key in self._plans else [])
             # While a Service is scaled to zero, the proxy holds its connections. These must survive when
             # their port is freed for the new pod, so the route stays although the proxy does not listen.
             unserved = self._unserved_places(key) if self._catalog.scales_to_zero(key) else []
@@ -193,7 +194,7 @@ class LoopbackServices:
     def _unserved_places(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Returns the places that are advertised to clients, but at which the proxy does not listen."""
         plan = self._plans.get(key)
-        return [each for each in plan.told if each not in plan.listen] if plan else []
+        return [each for each in plan.advertised if each not in plan.listening] if plan else []
 
     def _why_cannot_sleep(self, key: ServiceKey, unserved: list[tuple[ProxyPort, core.ServicePort]]) -> str:
         """Returns the Event's message if unserved ports keep a Service from scaling to zero, or else "".
@@ -208,7 +209,7 @@ class LoopbackServices:
         is_awaited = any(is_same_port(place, own) for place in self._awaited for own, _ in unserved)
         return "" if is_awaited else _POD_NOT_LISTENING
 
-    def _reachable_headless_names(self, key: ServiceKey, entries: list[Name]) -> list[Name]:
+    def _reachable_headless_names(self, key: ServiceKey, entries: list[HostsEntry]) -> list[HostsEntry]:
         """Returns the entries of a headless Service whose addresses programs on this machine can reach.
 
         If the Service's only pod is in the hidden pod network, that pod's name gets the Service's loopback
@@ -270,7 +271,7 @@ class LoopbackServices:
         """Stops listening on a port number, at every loopback address, because a pod is about to bind it."""
         self._awaited[place] = asyncio.get_running_loop().time() + _AWAITED_S
         self._needs_poll.set()
-        await self._reroute(lambda plan: any(is_same_port(own, place) for own, _ in plan.listen))
+        await self._reroute(lambda plan: any(is_same_port(own, place) for own, _ in plan.listening))
 
     async def _poll_awaited_ports(self) -> None:
         """Recomputes the plans that wait for a pod to listen on one of their ports.
@@ -286,7 +287,7 @@ class LoopbackServices:
             self._awaited = {place: until for place, until in self._awaited.items() if until > now}
             await self._reroute(lambda plan: plan.waits_for_pod)
 
-    async def _reroute(self, matches: Callable[[Plan], bool]) -> None:
+    async def _reroute(self, matches: Callable[[LoopbackPlan], bool]) -> None:
         keys = [key for key, plan in self._plans.items() if matches(plan)]
         for key in keys:
             self._proxy.reroute(key)
@@ -312,9 +313,9 @@ def _needs_address(service: core.Service, slices: Collection[discovery.EndpointS
     return service.spec.type != "ExternalName" and bool(proxied_ports(service))
 
 
-def _describe(plan: Plan) -> str:
+def _describe(plan: LoopbackPlan) -> str:
     places = ", ".join(
-        f"{port.port}/{place.protocol} at {place.host}:{place.port}" for place, port in plan.told
+        f"{port.port}/{place.protocol} at {place.host}:{place.port}" for place, port in plan.advertised
     )
     return f"serves port {places}" + "".join(
         f". It cannot use {port} itself: {why}" for port, why in plan.ceded.items()

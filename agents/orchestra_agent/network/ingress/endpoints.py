@@ -8,7 +8,7 @@ from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
-from orchestra_agent.network.fallback.remote_endpoints import Detours
+from orchestra_agent.network.fallback.remote_endpoints import NodePortDetours
 from orchestra_agent.network.ingress.haproxy.desired import Address, ServicePort
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import Address as Endpoint
@@ -43,9 +43,9 @@ class Standpoint:
         return next((each.zone for each in self.nodes if each.name == self.node), "")
 
     @cached_property
-    def detours(self) -> Detours:
+    def detours(self) -> NodePortDetours:
         """The ways to pods to which the node has no route."""
-        return Detours(self.nodes, self.node)
+        return NodePortDetours(self.nodes, self.node)
 
 
 def meant(catalog: ServiceCatalog, key: ServiceKey, domain: str) -> ServiceKey:

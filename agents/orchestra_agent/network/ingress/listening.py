@@ -13,7 +13,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import lasting_ports
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.ingress.haproxy.desired import Listener
 from orchestra_agent.network.ingress.ports import EVERYWHERE, Choice, Ports
 from orchestra_agent.network.ingress.reports import port_events
@@ -69,7 +69,7 @@ class Listening:
         known = {*before.listening, *before.unserved} if is_bound else set()
         for front in given[0]:
             if not (is_local or front.target_port or front.name in known):
-                await make_way(ProxyPort(self._ports.own_port(front), "TCP", address))
+                await ask_agents_to_free_port(ProxyPort(self._ports.own_port(front), "TCP", address))
         choice = await asyncio.to_thread(self._ports.choose, *given, before, is_bound=is_bound)
         self._last = choice, given, now
         self._note(choice)

@@ -14,7 +14,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.masters.session.outbox import Outbox
 from orchestra_agent.network.node_network import NodeNetwork
-from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
+from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class ProxySwitch:
         network: NodeNetwork,
         save_routes: "SaveRoutes",
         outbox: Outbox,
-        sleep: SleepSwitch,
+        sleep: ScaleToZeroLoader,
     ) -> None:
         self._parts = context, registry, network, save_routes, outbox, sleep
         self._registry = registry

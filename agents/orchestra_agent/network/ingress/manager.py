@@ -31,7 +31,7 @@ from orchestra_agent.network.ingress.ports import Choice
 from orchestra_agent.network.ingress.route_pieces import Pieces
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
-from orchestra_agent.network.scale_to_zero.loader import SleepSwitch
+from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
@@ -57,7 +57,7 @@ class ProxyKeeper:
         network: NodeNetwork,
         save_routes: SaveRoutes,
         outbox: Outbox,
-        sleep: SleepSwitch,
+        sleep: ScaleToZeroLoader,
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
@@ -296,7 +296,7 @@ class ProxyKeeper:
         if ports and self._sleeping is None:
             from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 
-            sleepers = self._sleep.sleepers
+            sleepers = self._sleep.waker
             folder = self._proxy.folder
             self._sleeping = SleepingRoutes(sleepers, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:

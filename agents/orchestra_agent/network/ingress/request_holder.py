@@ -21,8 +21,8 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.backends import HELD, RELEASED, released
 from orchestra_agent.network.ingress.haproxy.desired import HostKey, ServicePort, Wanted
 from orchestra_agent.network.ingress.haproxy.sockets import short_path
-from orchestra_agent.network.scale_to_zero.held_connections import HELD_MAX, Gate, HeldConnections
-from orchestra_agent.network.userspace_proxy.connection import Side
+from orchestra_agent.network.scale_to_zero.held_connections import HELD_MAX, ConnectionGate, HeldConnections
+from orchestra_agent.network.userspace_proxy.connection import ProxySide
 from orchestra_agent.runtime.listening_sockets import BACKLOG
 
 log = get_logger("agent.proxy")
@@ -45,9 +45,9 @@ class RequestHolder:
         self._folder = folder
         self._room = room
         self._changed = changed
-        self._gates: dict[ServicePort, Gate] = {}
+        self._gates: dict[ServicePort, ConnectionGate] = {}
         # The gates that were open in the last result of `prepare`.
-        self._open: list[Gate] = []
+        self._open: list[ConnectionGate] = []
         # By the key of the backend to which each releases its requests.
         self._servers: dict[str, asyncio.Server] = {}
         # The hosts and the waking ports for which the sockets were made, and the identity of their folder.
@@ -66,10 +66,12 @@ class RequestHolder:
         hidden = {}
         for port, service in services.items():
             if port not in self._gates:
-                self._gates[port] = Gate(self._room, service, self._changed, waits_for_half_closed=False)
+                self._gates[port] = ConnectionGate(
+                    self._room, service, self._changed, waits_for_half_closed=False
+                )
             gate = self._gates[port]
             endpoints = wanted.endpoints.get(port, frozenset())
-            gate.follow(service in asleep and not endpoints, endpoints, wanted.sources)
+            gate.update(service in asleep and not endpoints, endpoints, wanted.sources)
             if gate.is_shut:
                 hidden[port] = frozenset[tuple[str, int]]()
         self._open = [gate for gate in self._gates.values() if not gate.is_shut]
@@ -119,7 +121,7 @@ class RequestHolder:
     def _accept(self, key: str, port: ServicePort) -> asyncio.Protocol:
         return _Passage(self, key, self._gates.get(port)).outer
 
-    async def connect(self, side: Side) -> None:
+    async def connect(self, side: ProxySide) -> None:
         """Connects to HAProxy's frontend for released requests. Raises: OSError."""
         made = socket.socket(socket.AF_UNIX)
         try:
@@ -142,12 +144,12 @@ class RequestHolder:
 class _Passage:
     """One connection from HAProxy, and after its release the connection back."""
 
-    def __init__(self, holder: RequestHolder, key: str, gate: Gate | None) -> None:
+    def __init__(self, holder: RequestHolder, key: str, gate: ConnectionGate | None) -> None:
         self._holder = holder
         self._key = key
         self._gate = gate
-        self.outer, self._inner = _Outer(self), Side(self)
-        self.sender: Side | None = None
+        self.outer, self._inner = _Outer(self), ProxySide(self)
+        self.sender: ProxySide | None = None
         self._task: asyncio.Task[None] | None = None
 
     def accepted(self, transport: asyncio.Transport) -> None:
@@ -173,7 +175,7 @@ class _Passage:
         self.outer.read_again()
         self.outer.join(self._inner)
 
-    def lost(self, side: Side) -> None:
+    def lost(self, side: ProxySide) -> None:
         if side is self.outer:
             self._holder.passages.discard(self)
             if self._task is not None:
@@ -185,7 +187,7 @@ class _Passage:
                 side.transport.abort()
 
 
-class _Outer(Side):
+class _Outer(ProxySide):
     """The end that HAProxy has opened."""
 
     def __init__(self, passage: _Passage) -> None:

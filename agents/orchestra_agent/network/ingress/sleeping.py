@@ -14,7 +14,7 @@ from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 from orchestra_agent.network.ingress.last_use import Use
 from orchestra_agent.network.ingress.request_holder import RequestHolder
 from orchestra_agent.network.scale_to_zero.held_connections import HeldConnections
-from orchestra_agent.network.scale_to_zero.waker import Sleepers
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 log = get_logger("agent.proxy")
@@ -34,7 +34,7 @@ class SleepingRoutes:
 
     def __init__(
         self,
-        sleepers: Sleepers,
+        sleepers: ServiceWaker,
         catalog: ServiceCatalog,
         folder: Path,
         counters: Callable[[], Awaitable[Counters | None]],

@@ -17,7 +17,7 @@ from typing import Final
 
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.scale_to_zero.listening import until_listening
-from orchestra_agent.network.scale_to_zero.waker import REPEAT_S
+from orchestra_agent.network.scale_to_zero.waker import WAKE_REPEAT_S
 
 # The limit for one Service is below the total, so that a Service whose pods never get ready cannot fill it.
 HELD_MAX: Final = 2048
@@ -40,7 +40,7 @@ class HeldConnections:
         # A held connection is identified by its *verdict*: a future whose result is whether it may continue.
         # This maps each verdict to the connection's gate and file descriptor, oldest first. It is always the
         # union of the gates' `waiting`.
-        self._held: dict[asyncio.Future[bool], tuple[Gate, int]] = {}
+        self._held: dict[asyncio.Future[bool], tuple[ConnectionGate, int]] = {}
         # The number of held connections of each Service.
         self._counts: Counter[str] = Counter()
         # The timer for `_tick`. It is set whenever connections are held.
@@ -49,7 +49,7 @@ class HeldConnections:
     def __len__(self) -> int:
         return len(self._held)
 
-    async def wait(self, gate: "Gate", descriptor: int) -> bool:
+    async def wait(self, gate: "ConnectionGate", descriptor: int) -> bool:
         """Waits until the gate releases a socket. Returns False at a limit, or if its client has gone."""
         if not self._make_room(gate.service):
             return False
@@ -59,7 +59,7 @@ class HeldConnections:
         self._counts[gate.service] += 1
         gate.waiting[verdict] = descriptor
         if self._timer is None:
-            self._timer = loop.call_later(REPEAT_S, self._tick)
+            self._timer = loop.call_later(WAKE_REPEAT_S, self._tick)
         expiry = loop.call_later(self.hold_s, self.decide, verdict, False)
         try:
             return await verdict
@@ -104,10 +104,10 @@ class HeldConnections:
             gate.drop_abandoned()
             if gate.waiting and gate.is_asleep:
                 self.wake(gate.service)
-        self._timer = asyncio.get_running_loop().call_later(REPEAT_S, self._tick) if self._held else None
+        self._timer = asyncio.get_running_loop().call_later(WAKE_REPEAT_S, self._tick) if self._held else None
 
 
-class Gate:
+class ConnectionGate:
     """Holds the connections to one port of the Service NAMESPACE/NAME while no pod can accept them.
 
     A gate goes through four states, in this order. `is_asleep` implies `is_shut`, which implies `holds`.
@@ -141,7 +141,7 @@ class Gate:
         # The task that probes the endpoints. It exists only in state 2.
         self._probe_task: asyncio.Task[None] | None = None
 
-    def follow(
+    def update(
         self, is_asleep: bool, endpoints: Collection[tuple[str, int]], sources: Collection[str] = ()
     ) -> None:
         """Applies the port's current state. `sources` are the IP addresses from which the proxy connects."""
@@ -177,7 +177,7 @@ class Gate:
 
     def close(self) -> None:
         """Lets all connections pass, because the port was removed or its Service can no longer sleep."""
-        self.follow(False, ())
+        self.update(False, ())
         self.release()
 
     def drop_abandoned(self) -> None:

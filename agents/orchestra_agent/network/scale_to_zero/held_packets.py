@@ -38,7 +38,7 @@ class Packet(NamedTuple):
 
 # Identifies a held packet: a datagram by its id, and a SYN by its connection, as (frontend, source, source
 # port).
-_PacketKey = int | tuple[Frontend, Ip, int]
+_PacketKey = int | tuple[NatFrontend, Ip, int]
 
 
 @dataclass(slots=True)
@@ -51,7 +51,7 @@ class _ServiceQueue:
     size: int = 0
 
 
-class WaitingRoom:
+class HeldPackets:
     """Tracks the held packets. The caller must give a verdict on each packet that a method returns."""
 
     def __init__(self) -> None:

@@ -2,7 +2,7 @@
 
 That part holds connections to Services whose pods are scaled down ("asleep"), asks the leading master to wake
 them, and reports idle times. `daemon/parts.py` creates the loader. This is the only module of the package
-that an agent without such a Service imports. `catalog.wakes(key)` tells whether a Service can scale to zero.
+that an agent without such a Service imports.
 """
 
 import asyncio
@@ -17,10 +17,10 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.scale_to_zero.waker import Sleepers
+    from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 
 
-class SleepSwitch:
+class ScaleToZeroLoader:
     """Creates the waker when the node first needs it, and passes the master's messages on to it."""
 
     def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
@@ -30,14 +30,14 @@ class SleepSwitch:
         catalog.subscribe(self._changed)
 
     @cached_property
-    def sleepers(self) -> "Sleepers":
+    def waker(self) -> "ServiceWaker":
         """The node's waker. The first use loads it, so use it only for a Service that can scale to zero."""
-        from orchestra_agent.network.scale_to_zero.waker import Sleepers
+        from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 
         self._is_on.set()
-        return Sleepers(self._catalog, self._outbox)
+        return ServiceWaker(self._catalog, self._outbox)
 
-    def hold_in(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
+    def install_packet_holder(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
         """Gives the nftables rules a packet holder, just before they first need one.
 
         `record` records an Event about the node.
@@ -45,9 +45,9 @@ class SleepSwitch:
 
         def changed(key: ServiceKey) -> None:
             if kernel.holder is None and self._catalog.scales_to_zero(key):
-                from orchestra_agent.network.scale_to_zero.packet_holder import Holder
+                from orchestra_agent.network.scale_to_zero.packet_holder import PacketHolder
 
-                kernel.holder = Holder(self.sleepers, self._catalog, kernel, record)
+                kernel.holder = PacketHolder(self.waker, self._catalog, kernel, record)
 
         self._catalog.subscribe(changed)
 
@@ -59,21 +59,21 @@ class SleepSwitch:
     async def run(self) -> None:
         """Answers the leading master's queries about idle times, until it is cancelled."""
         await self._is_on.wait()
-        await self.sleepers.run()
+        await self.waker.run()
 
     def start_session(self) -> None:
         """Repeats the current requests to wake Services, because a new session with a master has begun."""
         if self._is_on.is_set():
-            self.sleepers.start_session()
+            self.waker.start_session()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Passes a query to the waker. Without a waker, it reports all the Services as in use."""
         if self._is_on.is_set():
-            self.sleepers.handle_idle_query(query)
+            self.waker.handle_idle_query(query)
         else:
             self._outbox.report_idle(query.id, dict.fromkeys(query.services, 0))
 
     def _changed(self, key: ServiceKey) -> None:
         if not self._is_on.is_set() and self._catalog.scales_to_zero(key):
             # Reading the property loads the waker.
-            _ = self.sleepers
+            _ = self.waker

@@ -20,10 +20,10 @@ from orchestra.base.log import get_logger
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.netfilter.ruleset import Ruleset
 from orchestra_agent.network.scale_to_zero import idle_time
-from orchestra_agent.network.scale_to_zero.held_packets import Packet, WaitingRoom
+from orchestra_agent.network.scale_to_zero.held_packets import HeldPackets, Packet
 from orchestra_agent.network.scale_to_zero.listening import until_listening
-from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue, Verdict, open_queue
-from orchestra_agent.network.scale_to_zero.waker import REPEAT_S, Sleepers
+from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue, PacketVerdict, open_queue
+from orchestra_agent.network.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend, Rank
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -37,7 +37,7 @@ _PACKETS_PER_READ: Final = 256
 _CONNECT_S: Final = 0.05
 
 
-class Holder:
+class PacketHolder:
     """Holds packets in the kernel, and reports the idle time of traffic through the nftables rules.
 
     `record` records an Event about the node.
@@ -45,7 +45,7 @@ class Holder:
 
     def __init__(
         self,
-        waker: Sleepers,
+        waker: ServiceWaker,
         catalog: ServiceCatalog,
         kernel: KernelServices,
         record: Callable[[RecordEvent], None],
@@ -56,7 +56,7 @@ class Holder:
         self._record = record
         self._loop = asyncio.get_running_loop()
         # The packets in the queue that have been read and have had no verdict yet.
-        self._held = WaitingRoom()
+        self._held = HeldPackets()
         # The queue, and the rules that send packets to it; None while the holder is detached.
         self._attached: tuple[PacketQueue, Ruleset] | None = None
         # The timer for `_tick`. It runs only while there are Services to wake.
@@ -97,7 +97,7 @@ class Holder:
             probe.cancel()
         self._attached = None
         self._timer = None
-        self._held = WaitingRoom()
+        self._held = HeldPackets()
         self._is_unsupported = False
 
     def release(self) -> None:
@@ -155,14 +155,14 @@ class Holder:
         for packet in packets:
             if self._attached is not None:
                 queue, _ = self._attached
-                queue.decide(packet.number, Verdict.DROP)
+                queue.decide(packet.number, PacketVerdict.DROP)
 
     def _wake(self, service: ServiceKey) -> None:
         self._waker.wake("/".join(service))
 
     def _schedule(self) -> None:
         if self._timer is None:
-            self._timer = self._loop.call_later(REPEAT_S, self._tick)
+            self._timer = self._loop.call_later(WAKE_REPEAT_S, self._tick)
 
     def _tick(self) -> None:
         """Drops expired packets, and repeats the requests to wake Services."""
@@ -199,7 +199,7 @@ class Holder:
                 host for each in slices for endpoint in each.endpoints for host in endpoint.addresses
             }
             if frontends := rules.frontends(key):
-                watched[service] = idle_time.Watched(frontends, endpoint_ips)
+                watched[service] = idle_time.ServiceAddresses(frontends, endpoint_ips)
         # A Service with held packets is in use.
         in_use = {"/".join(each): 0 for each in self._held.services()}
         measured = await asyncio.to_thread(idle_time.idle_ms, rules.layout.names.table, watched)
@@ -212,7 +212,7 @@ def _endpoints(frontend: NatFrontend, rules: Ruleset) -> list[tuple[str, int]]:
     return [(each.host, each.port) for each in target.endpoints] if target and target.scales_to_zero else []
 
 
-def _release_verdict(packet: Packet, rules: Ruleset) -> Verdict:
+def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     """Returns the verdict on a packet that is no longer held. Usually it traverses the rules again.
 
     With externalTrafficPolicy Local, a LoadBalancer's address moves to a node that has an endpoint. If that
@@ -226,5 +226,5 @@ def _release_verdict(packet: Packet, rules: Ruleset) -> Verdict:
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
     if is_outside and has_moved and inside and inside.endpoints:
-        return Verdict.PASS
-    return Verdict.REPEAT
+        return PacketVerdict.PASS
+    return PacketVerdict.REPEAT

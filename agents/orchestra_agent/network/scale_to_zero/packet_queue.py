@@ -4,7 +4,8 @@
 kernel with its device and its addresses. So when it continues, firewalls and NetworkPolicies treat it like
 any other. When the socket closes, the kernel drops the packets that are still queued.
 
-A `Layout` describes the node's pod network, including its IP families and the name of its nftables table.
+A `NetworkLayout` describes the node's pod network, including its IP families and the name of its nftables
+table.
 
 All functions block briefly, and raise OSError.
 Source: linux/netfilter/nfnetlink_queue.h, nf_tables_compat.h and xt_NFQUEUE.h.
@@ -77,7 +78,7 @@ _ATTEMPTS = 64
 _BUFFER_BYTES: Final = 4 << 20
 
 
-class Verdict(IntEnum):
+class PacketVerdict(IntEnum):
     """What the kernel does with a queued packet: NF_DROP, NF_ACCEPT or NF_REPEAT."""
 
     DROP = 0
@@ -135,9 +136,9 @@ class PacketQueue(Netlink):
                 try:
                     yield _decode(number, data, size, is_forwarded=hook == _NF_INET_PRE_ROUTING)
                 except (IndexError, struct.error):
-                    self.decide(number, Verdict.DROP)
+                    self.decide(number, PacketVerdict.DROP)
 
-    def decide(self, number: int, verdict: Verdict) -> None:
+    def decide(self, number: int, verdict: PacketVerdict) -> None:
         """Gives a verdict on the packet with this id. The kernel applies it before this returns."""
         self.send(
             _NFQNL_MSG_VERDICT,

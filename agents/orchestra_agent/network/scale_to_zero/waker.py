@@ -5,8 +5,7 @@ meanwhile: the packet holder of the nftables rules, the userspace proxy, and the
 `wake` while it holds something, and registers a source of idle times. The master sends an IdleQuery before it
 puts a workload to sleep, and gets the minimum over these sources.
 
-Services are named NAMESPACE/NAME here. `catalog.wakes(key)` tells whether a Service can scale to zero at all,
-and `catalog.sleeps(key)` whether it has no ready endpoint now. The outbox queues messages for the master.
+Services are named NAMESPACE/NAME here. The outbox queues messages for the master.
 """
 
 import asyncio
@@ -21,13 +20,13 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 log = get_logger("agent.sleepers")
 
 # A caller that holds traffic repeats its call of `wake` at this interval.
-REPEAT_S: Final = 1.0
-# The shortest interval between two Wake messages for one Service. It is below REPEAT_S, because a caller's
-# timer may fire a little early.
-_WAKE_INTERVAL_MIN_S: Final = 0.9 * REPEAT_S
+WAKE_REPEAT_S: Final = 1.0
+# The shortest interval between two Wake messages for one Service. It is below WAKE_REPEAT_S, because a
+# caller's timer may fire a little early.
+_WAKE_INTERVAL_MIN_S: Final = 0.9 * WAKE_REPEAT_S
 # A Service counts as having held traffic for this long after a call of `wake`, unless it gets a ready
 # endpoint.
-_HELD_S: Final = 2 * REPEAT_S
+_HELD_S: Final = 2 * WAKE_REPEAT_S
 _SOURCES_TIMEOUT_S: Final = 5.0
 
 # Returns for how many milliseconds each Service has had no traffic on one path, such as the userspace proxy.
@@ -35,7 +34,7 @@ _SOURCES_TIMEOUT_S: Final = 5.0
 IdleSource = Callable[[Sequence[str]], Awaitable[Mapping[str, int]]]
 
 
-class Sleepers:
+class ServiceWaker:
     """Sends the node's Wake messages and IdleReports. Each agent has at most one."""
 
     def __init__(self, catalog: ServiceCatalog, outbox: Outbox) -> None:
@@ -53,7 +52,7 @@ class Sleepers:
         catalog.subscribe(self._changed)
 
     def wake(self, service: str) -> None:
-        """Asks the master to wake a Service. Call it at least every REPEAT_S while traffic is held."""
+        """Asks the master to wake a Service. Call it at least every WAKE_REPEAT_S while traffic is held."""
         if service not in self._unused_since:
             return
         now = self._unused_since[service] = self._now()

@@ -1,6 +1,6 @@
 """Load balancing in the agent's userspace proxy: chooses the endpoint for each TCP connection or UDP flow.
 
-`proxy.py` has one balancer for each port that it serves, and a `Route` is such a port with its endpoints. The
+`proxy.py` has one balancer for each port that it serves, and a *route* is such a port with its endpoints. The
 balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
 client gets the endpoint that it had before.
 
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.scale_to_zero.held_connections import Gate
+    from orchestra_agent.network.scale_to_zero.held_connections import ConnectionGate
 
 # How many connections may be waiting for an endpoint at the same time.
 _WAITING_MAX = 1024
@@ -24,7 +24,7 @@ _WAITING_MAX = 1024
 _CLIENTS_MAX = 10_000
 
 
-class Balancer:
+class PortBalancer:
     """The endpoints of one port of the proxy, and the number of open connections to each."""
 
     def __init__(self, route: ProxyRoute, rng: random.Random) -> None:
@@ -43,12 +43,12 @@ class Balancer:
         # How many of each endpoint's active connections are *unanswered*: the endpoint has not sent a byte,
         # and may not even have accepted them. Stopping the endpoint now would lose them.
         self._unanswered: Counter[Address] = Counter()
-        # The futures from `first_answers`. Each completes when its endpoint has no unanswered connection
-        # left.
+        # The futures from `futures_for_first_answers`. Each completes when its endpoint has no unanswered
+        # connection left.
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
         # The remaining fields are for scaling to zero. The gate holds connections until a pod has started. It
         # is None unless the port's Service can scale to zero.
-        self.gate: Gate | None = None
+        self.gate: ConnectionGate | None = None
         # Whether the Service can scale to zero and was only loaded from the node's disk. It may have been
         # scaled to zero since, so connections wait longer for an endpoint.
         self.may_be_asleep = False
@@ -84,7 +84,7 @@ class Balancer:
             return chosen
         return self._less_busy(candidates)
 
-    def has_others(self, tried: set[Address]) -> bool:
+    def has_untried(self, tried: set[Address]) -> bool:
         """Returns whether there is an endpoint that is not in `tried`."""
         return any(a not in tried for a in self._addresses)
 
@@ -141,7 +141,7 @@ class Balancer:
         else:
             self.active.pop(address, None)
 
-    def first_answers(self, addresses: Iterable[Address]) -> list[asyncio.Future[None]]:
+    def futures_for_first_answers(self, addresses: Iterable[Address]) -> list[asyncio.Future[None]]:
         """Returns a future for each endpoint with unanswered connections, done when it has answered all.
 
         Several callers may get the same future, so do not cancel it.

@@ -16,7 +16,7 @@ from typing import Final, Protocol, cast
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.userspace_proxy.balancer import Balancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
 # How long a client waits for an endpoint when there is none, or none accepts.
@@ -31,26 +31,26 @@ _SHORT_CONNECT_S: Final = 0.3
 _RETRY_S: Final = 0.2
 
 
-class Owner(Protocol):
-    """The connection to which a Side belongs."""
+class SideOwner(Protocol):
+    """The connection to which a ProxySide belongs."""
 
     # Each side stores itself here when it receives data.
-    sender: "Side | None"
+    sender: "ProxySide | None"
 
-    def lost(self, side: "Side") -> None:
+    def lost(self, side: "ProxySide") -> None:
         """Called when the socket of a side has been closed."""
         ...
 
 
-class Side(asyncio.Protocol):
+class ProxySide(asyncio.Protocol):
     """One of the two sockets of a proxied connection. It writes what it receives to its `peer`."""
 
-    def __init__(self, connection: Owner) -> None:
+    def __init__(self, connection: SideOwner) -> None:
         self.connection = connection
         # None before the socket is connected, and after it has been closed.
         self.transport: asyncio.Transport | None = None
         # The other side; None until `join`.
-        self.peer: Side | None = None
+        self.peer: ProxySide | None = None
         # Whether this socket has received EOF. It may still be written to.
         self.at_eof = False
         # The data that was received before `join`, and whether reading was paused because of it.
@@ -72,7 +72,7 @@ class Side(asyncio.Protocol):
         elif self.peer.transport is not None:
             self.peer.transport.write(data)
 
-    def join(self, peer: "Side") -> None:
+    def join(self, peer: "ProxySide") -> None:
         """Starts forwarding to `peer`, beginning with any data and EOF that have already arrived."""
         self.peer = peer
         if peer.transport is None:
@@ -123,44 +123,44 @@ class Side(asyncio.Protocol):
         self.connection.lost(self)
 
 
-class _Client(Side):
+class _Client(ProxySide):
     """The socket to the client."""
 
-    connection: "Connection"
+    connection: "ProxiedConnection"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.connection.accepted()
 
 
-class _Backend(Side):
+class _Backend(ProxySide):
     """The socket to the endpoint."""
 
-    connection: "Connection"
+    connection: "ProxiedConnection"
 
     def data_received(self, data: bytes) -> None:
         self.connection.answered()
         super().data_received(data)
 
 
-class Proxy(Protocol):
+class ConnectionRegistry(Protocol):
     """The part of NodePortProxy that a connection uses."""
 
     unhealthy: UnhealthyEndpoints
 
-    def admit(self, connection: "Connection") -> bool:
+    def admit(self, connection: "ProxiedConnection") -> bool:
         """Registers a new connection. Returns False if it must be refused."""
         ...
 
-    def dismiss(self, connection: "Connection") -> None:
+    def dismiss(self, connection: "ProxiedConnection") -> None:
         """Unregisters a connection that has ended."""
         ...
 
 
-class Connection:
+class ProxiedConnection:
     """A client's connection, together with the connection to an endpoint once one has accepted."""
 
-    def __init__(self, proxy: Proxy, balancer: Balancer) -> None:
+    def __init__(self, proxy: ConnectionRegistry, balancer: PortBalancer) -> None:
         self._proxy = proxy
         self._balancer = balancer
         self.client = _Client(self)
@@ -174,8 +174,8 @@ class Connection:
         # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
         # The side that last received data: since the last call of `is_idle`, and up to that call.
-        self.sender: Side | None = None
-        self._last_sender: Side | None = None
+        self.sender: ProxySide | None = None
+        self._last_sender: ProxySide | None = None
 
     def accepted(self) -> None:
         """Starts looking for an endpoint, or resets the client's connection if the proxy is full."""
@@ -230,8 +230,8 @@ class Connection:
                 tried.clear()
                 continue
             tried.add(address)
-            has_others = self._balancer.has_others(tried)
-            backend = await self._dial(address, _SHORT_CONNECT_S if has_others else _CONNECT_TIMEOUT_S)
+            has_untried = self._balancer.has_untried(tried)
+            backend = await self._dial(address, _SHORT_CONNECT_S if has_untried else _CONNECT_TIMEOUT_S)
             if backend is not None:
                 self._join(backend, address, transport)
                 return
@@ -288,7 +288,7 @@ class Connection:
         elif self.client.at_eof and backend.at_eof:
             backend.transport.close()
 
-    def lost(self, side: Side) -> None:
+    def lost(self, side: ProxySide) -> None:
         if side is self.client:
             if self._task is not None:
                 self._task.cancel()

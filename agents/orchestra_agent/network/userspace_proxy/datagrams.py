@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.userspace_proxy.balancer import Balancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 
 log = get_logger("agent.proxy")
 
@@ -32,7 +32,7 @@ _SocketAddress = tuple[str, int] | tuple[str, int, int, int]
 Send = Callable[[], "_Flow | None"]
 
 
-class Flows:
+class FlowTable:
     """Tracks the flows of all ports. It ends idle ones, and the least recently used if there are too many."""
 
     def __init__(self) -> None:
@@ -76,9 +76,9 @@ class DatagramPort:
     def __init__(
         self,
         bound: socket.socket,
-        balancer: Callable[[], Balancer | None],
-        flows: Flows,
-        hold: Callable[[Balancer, int, Send], bool],
+        balancer: Callable[[], PortBalancer | None],
+        flows: FlowTable,
+        hold: Callable[[PortBalancer, int, Send], bool],
     ) -> None:
         self.socket = bound
         self.flows = flows
@@ -102,7 +102,7 @@ class DatagramPort:
 
     def _send(self, data: bytes, client: _SocketAddress) -> "_Flow | None":
         try:
-            flow = self._flow_of(client) if self.socket.fileno() >= 0 else None
+            flow = self._get_or_create_flow(client) if self.socket.fileno() >= 0 else None
         except OSError as error:
             log.debug("a datagram is lost", why=error)
             return None
@@ -110,7 +110,7 @@ class DatagramPort:
             flow.send(data)
         return flow
 
-    def _flow_of(self, client: _SocketAddress) -> "_Flow | None":
+    def _get_or_create_flow(self, client: _SocketAddress) -> "_Flow | None":
         balancer = self._balancer()
         flow = self.clients.get(client)
         if balancer is None:
@@ -137,7 +137,7 @@ class _Flow:
     """One client's socket towards one endpoint. It is in `port.clients` from its creation until `close`."""
 
     def __init__(
-        self, port: DatagramPort, client: _SocketAddress, balancer: Balancer, endpoint: Address
+        self, port: DatagramPort, client: _SocketAddress, balancer: PortBalancer, endpoint: Address
     ) -> None:
         if endpoint.host.startswith("127."):
             # A program that listens on 0.0.0.0 answers from 127.0.0.1, which a connected socket would refuse.
@@ -163,7 +163,7 @@ class _Flow:
         try:
             self._socket.sendto(data, (self.endpoint.host, self.endpoint.port))
         except OSError as error:
-            self._lost(error)
+            self._handle_error(error)
 
     def _read(self) -> None:
         try:
@@ -172,9 +172,9 @@ class _Flow:
                 self._port.flows.touch(self)
                 self._port.socket.sendto(data, self._client)
         except OSError as error:
-            self._lost(error)
+            self._handle_error(error)
 
-    def _lost(self, error: OSError) -> None:
+    def _handle_error(self, error: OSError) -> None:
         log.debug("a datagram is lost", why=error)
         if not isinstance(error, BlockingIOError):
             self.is_refused = isinstance(error, ConnectionRefusedError)

@@ -1,7 +1,7 @@
 """Opens and closes the listening sockets of the agent's userspace proxy, and retries ports that are in use.
 
-`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A `Place`
-is a (port, protocol, host) to listen at; an empty host stands for the node's address.
+`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A *place*
+(`ProxyPort`) is a (port, protocol, host) to listen at; an empty host stands for the node's address.
 """
 
 import asyncio

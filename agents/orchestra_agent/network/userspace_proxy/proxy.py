@@ -2,8 +2,8 @@
 
 It serves what the node's nftables rules cannot: node ports and host ports, and on a node without a pod
 network also the loopback addresses that replace cluster IPs (`network/fallback`). Its input is the catalog,
-the node's copy of all Services and EndpointSlices. A `Place` is a (port, protocol, host) to listen at, and a
-`Route` is a place with its endpoints.
+the node's copy of all Services and EndpointSlices. A *place* (`ProxyPort`) is a (port, protocol, host) to
+listen at, and a *route* is a place with its endpoints.
 
 After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. It may not
 have accepted all of them yet, so its pod must not be stopped before it has sent a first byte on each. `sync`
@@ -20,15 +20,15 @@ from typing import TYPE_CHECKING, cast
 from orchestra.pb import core
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import Address, ProxyPort, ProxyRoute, routes_of
-from orchestra_agent.network.userspace_proxy.balancer import Balancer
-from orchestra_agent.network.userspace_proxy.connection import Connection
-from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, Flows, Send
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
+from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
+from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, FlowTable, Send
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
 from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.scale_to_zero.waker import Sleepers
+    from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
     from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
 CONNECTIONS_MAX = 4096
@@ -59,15 +59,15 @@ class NodePortProxy:
         self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
         # The routes for pods' host ports, by ("", uid).
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
-        self._balancers: dict[ProxyPort, Balancer] = {}
+        self._balancers: dict[ProxyPort, PortBalancer] = {}
         # Whether the listening sockets may differ from those that `_balancers` needs.
         self._places_changed = True
         self._syncing = asyncio.Lock()
-        self._flows = Flows()
+        self._flows = FlowTable()
         self._listeners = NodePortListeners(
             address, self._accept, self._report_port, self._rng, self._receive
         )
-        self._connections: set[Connection] = set()
+        self._connections: set[ProxiedConnection] = set()
         # The unfinished tasks that `sync` has returned.
         self._answer_waits: set[asyncio.Task[None]] = set()
         self.unhealthy = UnhealthyEndpoints(self._endpoints, self._rng)
@@ -77,9 +77,9 @@ class NodePortProxy:
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
-        self._get_waker: Callable[[], Sleepers] | None = None
+        self._get_waker: Callable[[], ServiceWaker] | None = None
 
-    def wake_by(self, get_waker: "Callable[[], Sleepers]") -> None:
+    def enable_scale_to_zero(self, get_waker: "Callable[[], ServiceWaker]") -> None:
         """Makes the proxy hold connections to Services that are scaled to zero, and wake those Services.
 
         `get_waker` is not called until the proxy serves a Service that can scale to zero.
@@ -106,7 +106,7 @@ class NodePortProxy:
         self._serves = serves
         self._changed_services.update(self.catalog.service_keys())
 
-    def route_by(self, router: Callable[[ServiceKey], list[ProxyRoute]] | None) -> None:
+    def set_router(self, router: Callable[[ServiceKey], list[ProxyRoute]] | None) -> None:
         """Takes each Service's routes from `router`, from the next `sync` on.
 
         Without a router the proxy serves only node ports.
@@ -180,13 +180,13 @@ class NodePortProxy:
             if place in self._balancers and self._balancers[place].route.service == key:
                 removed = self._balancers.pop(place)
                 self._places_changed = True
-                answers += removed.first_answers(removed.route.addresses)
+                answers += removed.futures_for_first_answers(removed.route.addresses)
                 if removed.gate is not None:
                     self.sleeping.forget(removed)
         for place, route in wanted.items():
             balancer = self._balancers.get(place)
             if balancer is None:
-                self._balancers[place] = Balancer(route, self._rng)
+                self._balancers[place] = PortBalancer(route, self._rng)
                 self._places_changed = True
             else:
                 removed_addresses = set(balancer.route.addresses) - set(route.addresses)
@@ -194,7 +194,7 @@ class NodePortProxy:
                 if balancer.gate is not None and route.service != balancer.route.service:
                     self.sleeping.forget(balancer)
                 balancer.set_route(route)
-                answers += balancer.first_answers(removed_addresses)
+                answers += balancer.futures_for_first_answers(removed_addresses)
         if wanted:
             self._ports_of[key] = set(wanted)
         else:
@@ -212,7 +212,7 @@ class NodePortProxy:
             elif balancer.gate is not None:
                 self.sleeping.forget(balancer)
 
-    def _balancers_of(self, key: ServiceKey) -> list[Balancer]:
+    def _balancers_of(self, key: ServiceKey) -> list[PortBalancer]:
         balancers = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
         return [each for each in balancers if each is not None and each.route.service == key]
 
@@ -231,22 +231,24 @@ class NodePortProxy:
     # -- connections -----------------------------------------------------------------------------
 
     def _accept(self, place: ProxyPort) -> asyncio.Protocol:
-        return Connection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
+        return (
+            ProxiedConnection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
+        )
 
     def _receive(self, place: ProxyPort, bound: socket.socket) -> DatagramPort:
         return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
 
-    def _hold_datagram(self, port: Balancer, size: int, send: Send) -> bool:
+    def _hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
         return self.sleeping.hold_datagram(port, size, send)
 
-    def admit(self, connection: Connection) -> bool:
+    def admit(self, connection: ProxiedConnection) -> bool:
         """Registers a new connection. Returns False if there are too many, or if the proxy is closed."""
         if self._closed or len(self._connections) >= CONNECTIONS_MAX:
             return False
         self._connections.add(connection)
         return True
 
-    def dismiss(self, connection: Connection) -> None:
+    def dismiss(self, connection: ProxiedConnection) -> None:
         """Unregisters a connection that has ended."""
         self._connections.discard(connection)
 

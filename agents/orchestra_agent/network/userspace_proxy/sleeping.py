@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from orchestra_agent.network.scale_to_zero.held_connections import Gate, HeldConnections
-from orchestra_agent.network.scale_to_zero.waker import REPEAT_S, Sleepers
+from orchestra_agent.network.scale_to_zero.held_connections import ConnectionGate, HeldConnections
+from orchestra_agent.network.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceKey
-from orchestra_agent.network.userspace_proxy.balancer import Balancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send
 
 # The limits on the bytes of held datagrams: for one port, and for all ports.
@@ -55,36 +55,36 @@ class _Datagrams:
 class SleepingPorts:
     """Manages the ports of Services that can sleep. `ports_of` returns the balancers of a Service."""
 
-    def __init__(self, waker: Sleepers, ports_of: Callable[[ServiceKey], Iterable[Balancer]]) -> None:
+    def __init__(self, waker: ServiceWaker, ports_of: Callable[[ServiceKey], Iterable[PortBalancer]]) -> None:
         self.held_connections = HeldConnections(waker.wake)
         self._ports_of = ports_of
         self._now = asyncio.get_running_loop().time
         # A port has an entry exactly while its delivery task runs. New datagrams then queue up, to stay in
         # order.
-        self._datagrams: dict[Balancer, _Datagrams] = {}
+        self._datagrams: dict[PortBalancer, _Datagrams] = {}
         # The sum of the sizes of all held datagrams.
         self._size = 0
         waker.add_source(self.idle_ms)
 
-    def update(self, port: Balancer, *, sleeps: bool) -> None:
+    def update(self, port: PortBalancer, *, sleeps: bool) -> None:
         """Creates or updates a port's gate after its route has changed. The port's Service can sleep."""
         if port.gate is None:
             opened = partial(self._release, port)
-            port.gate = Gate(
+            port.gate = ConnectionGate(
                 self.held_connections, "/".join(port.route.service), opened, waits_for_half_closed=True
             )
         addresses = [(each.host, each.port) for each in port.route.addresses]
-        port.gate.follow(sleeps and not addresses, addresses)
+        port.gate.update(sleeps and not addresses, addresses)
         self._release(port)
 
-    def forget(self, port: Balancer) -> None:
+    def forget(self, port: PortBalancer) -> None:
         """Stops holding traffic at a port that was removed, or whose Service can no longer sleep."""
         if port.gate is not None:
             port.gate.close()
             self._release(port)
             port.gate = None
 
-    def hold_datagram(self, port: Balancer, size: int, send: Send) -> bool:
+    def hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
         """Queues a datagram if it has to wait, and returns whether it has to. Over a limit, it is dropped."""
         held = self._datagrams.get(port)
         if held is None:
@@ -120,13 +120,13 @@ class SleepingPorts:
                 idle_ms[service] = int((now - used_at) * 1000)
         return idle_ms
 
-    def _release(self, port: Balancer) -> None:
+    def _release(self, port: PortBalancer) -> None:
         if port.gate is not None and not port.gate.is_shut:
             port.gate.release()
             if port in self._datagrams:
                 self._datagrams[port].opened.set()
 
-    async def _deliver(self, port: Balancer, held: _Datagrams) -> None:
+    async def _deliver(self, port: PortBalancer, held: _Datagrams) -> None:
         """Sends a port's held datagrams once its Service is awake.
 
         A pod without a readiness probe is ready before it listens. So the oldest datagram is sent repeatedly
@@ -140,7 +140,7 @@ class SleepingPorts:
                 self.held_connections.wake(port.gate.service)
                 held.opened.clear()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(REPEAT_S):
+                    async with asyncio.timeout(WAKE_REPEAT_S):
                         await held.opened.wait()
             else:
                 flow = held.queue[0].send()

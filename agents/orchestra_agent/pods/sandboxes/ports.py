@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from orchestra.pb import core
-from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.pod_network.host_ports import (
     HostPortTaken,
     HostPortTerminating,
@@ -21,7 +21,9 @@ async def free_fixed_ports(containers: Iterable[core.Container], address: str) -
     for container in containers:
         for port in container.ports:
             if number := port.hostPort or fixed_port(container, port):
-                await make_way(ProxyPort(number, port.protocol or "TCP", port.hostIP or address))
+                await ask_agents_to_free_port(
+                    ProxyPort(number, port.protocol or "TCP", port.hostIP or address)
+                )
 
 
 async def reserve_ports(

@@ -11,7 +11,7 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.fallback.addresses import PORTS_MAX
-from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.fallback.services import LoopbackServices
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
@@ -120,7 +120,7 @@ async def test_every_agent_of_the_machine_leaves_a_port_to_a_pod(node: Node) -> 
     async with contextlib.aclosing(Node()) as other, program("pod") as pod:
         await node.serve(port, pod)
         await other.serve(port, pod)
-        await make_way(ProxyPort(port, "TCP", HOST))
+        await ask_agents_to_free_port(ProxyPort(port, "TCP", HOST))
         async with program("hostPort", "0.0.0.0", port):
             await until(lambda: bool(node.proxy.ports()))
             assert await ask(await node.serve(port)) == "pod"

@@ -18,7 +18,7 @@ from orchestra_agent.network.services.endpoints import (
     ProxyRoute,
     routes_of,
 )
-from orchestra_agent.network.userspace_proxy.balancer import Balancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from tests.waiting import DEADLINE_SECONDS, until
@@ -330,7 +330,7 @@ async def test_the_port_of_a_deleted_service_is_closed(proxy: NodePortProxy, bac
 
 def test_session_affinity_keeps_the_endpoint_while_it_exists() -> None:
     a, b, c = (Address(HOST, n) for n in (1, 2, 3))
-    balancer = Balancer(
+    balancer = PortBalancer(
         ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b, c}), 10), random.Random(1)
     )
     first = balancer.choose("client", set(), 0.0)
@@ -345,7 +345,9 @@ def test_session_affinity_keeps_the_endpoint_while_it_exists() -> None:
 
 def test_the_less_busy_of_two_is_chosen() -> None:
     a, b = Address(HOST, 1), Address(HOST, 2)
-    balancer = Balancer(ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b})), random.Random(1))
+    balancer = PortBalancer(
+        ProxyRoute(ProxyPort(30000), ("default", "s"), frozenset({a, b})), random.Random(1)
+    )
     for _ in range(10):
         chosen = balancer.choose("x", set(), 0.0)
         assert chosen is not None
@@ -479,14 +481,14 @@ async def test_the_program_that_has_a_node_port_is_reported(proxy: NodePortProxy
 
 def test_an_unhealthy_endpoint_is_the_last_choice() -> None:
     gone, here = Address(HOST, 1), Address(HOST, 2)
-    balancer = Balancer(
+    balancer = PortBalancer(
         ProxyRoute(ProxyPort(80), ("default", "web"), frozenset((gone, here))), random.Random(7)
     )
     assert {balancer.choose("c", set(), 0.0, {gone}) for _ in range(20)} == {here}
     assert balancer.choose("c", {here}, 0.0, {gone}) == gone
     assert {balancer.choose("c", set(), 0.0) for _ in range(20)} == {gone, here}
-    assert balancer.has_others({gone})
-    assert not balancer.has_others({gone, here})
+    assert balancer.has_untried({gone})
+    assert not balancer.has_untried({gone, here})
 
 
 class _SlowSockets(OwnSockets):

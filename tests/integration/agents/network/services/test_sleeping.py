@@ -13,10 +13,10 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.masters.session.outbox import Outbox
-from orchestra_agent.network.fallback.loopback_block import make_way
+from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
-from orchestra_agent.network.scale_to_zero.waker import Sleepers
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
 from tests.integration.agents.network.services.test_fallback import HOST, Node, ask, program
@@ -29,9 +29,9 @@ class SleepyNode(Node):
     def __init__(self) -> None:
         super().__init__()
         self.outbox, self.port, self.node_port = Outbox(asyncio.Event()), free_port(), free_port()
-        self.sleepers = Sleepers(self.proxy.catalog, self.outbox)
-        self.proxy.wake_by(lambda: self.sleepers)
-        self.room = self.proxy.sleeping.room
+        self.sleepers = ServiceWaker(self.proxy.catalog, self.outbox)
+        self.proxy.enable_scale_to_zero(lambda: self.sleepers)
+        self.room = self.proxy.sleeping.held_connections
 
     async def web(self, endpoint=None, *, protocol="TCP", wakes=True, **spec) -> tuple[str, int]:
         """Returns the address and the port that pods are told."""
@@ -167,7 +167,7 @@ async def test_held_connections_outlast_a_pod_that_takes_the_port_of_its_service
     told = await node.web()
     asking = asyncio.create_task(ask(told))
     await node.holding(1)
-    await make_way(ProxyPort(node.port, "TCP", HOST))
+    await ask_agents_to_free_port(ProxyPort(node.port, "TCP", HOST))
     async with program("pod", "0.0.0.0", node.port):
         await node.web((HOST, node.port))
         assert await asking == "pod"
