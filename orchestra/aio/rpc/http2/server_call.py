@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn
 
 from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
-from orchestra.aio.http2.grpc import headers as heads
+from orchestra.aio.http2.grpc import headers as grpc_headers
 from orchestra.aio.http2.grpc.headers import RequestHeaders
 from orchestra.aio.http2.grpc.message_buffer import MessageBuffer, single_small_message
 from orchestra.aio.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
@@ -210,14 +210,16 @@ class ServerCall:
             return
         data = framed(response, self._compresses)
         trailers = (
-            heads.trailers_block(Code.OK, "", self._trailing) if self._trailing else heads.OK_TRAILERS_BLOCK
+            grpc_headers.trailers_block(Code.OK, "", self._trailing)
+            if self._trailing
+            else grpc_headers.OK_TRAILERS_BLOCK
         )
         sender = self.connection.sender
         if self._has_sent_headers:
             sender.send_data(stream, data)
             sender.send_headers(stream, trailers, end=True)
         else:
-            sender.respond(stream, heads.DEFAULT_RESPONSE_BLOCK, data, trailers)
+            sender.respond(stream, grpc_headers.DEFAULT_RESPONSE_BLOCK, data, trailers)
         self._close_after_response()
 
     async def _run_streaming(self, request: Any) -> None:
@@ -259,10 +261,10 @@ class ServerCall:
         stream = self.stream
         if self._closed:
             return
-        block = heads.trailers_block(code, details, trailing)
+        block = grpc_headers.trailers_block(code, details, trailing)
         if not self._has_sent_headers:
             # gRPC's Trailers-Only response has the headers and the status in one block.
-            block = heads.DEFAULT_RESPONSE_BLOCK + block
+            block = grpc_headers.DEFAULT_RESPONSE_BLOCK + block
         self.connection.sender.send_headers(stream, block, end=True)
         self._close_after_response()
 
@@ -310,7 +312,7 @@ class ServerCall:
                 self._compresses = self.request_headers.accepts_gzip
                 if not self._compresses:
                     metadata = tuple(each for each in metadata if each != COMPRESSED)
-            self.connection.sender.send_headers(self.stream, heads.response_block(metadata))
+            self.connection.sender.send_headers(self.stream, grpc_headers.response_block(metadata))
             self.connection.flush_soon()
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
@@ -357,7 +359,7 @@ class ServerCall:
         connection = self.connection
         if not self._has_sent_headers:
             self._has_sent_headers = True
-            connection.sender.send_headers(self.stream, heads.DEFAULT_RESPONSE_BLOCK)
+            connection.sender.send_headers(self.stream, grpc_headers.DEFAULT_RESPONSE_BLOCK)
         if connection.sender.send_data(self.stream, framed(message, self._compresses)):
             connection.flush_soon()
             # Yield after a large message, so that it is flushed before the handler produces more.

@@ -11,7 +11,7 @@ from orchestra.aio.batches import call_in_batches
 from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
-from orchestra.aio.http2.grpc import headers as heads
+from orchestra.aio.http2.grpc import headers as grpc_headers
 from orchestra.aio.http2.grpc.headers import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.http2.base_connection import BaseConnection
@@ -89,7 +89,7 @@ class ServerConnection(BaseConnection):
             elif kind == http2.HEADERS:
                 if stream.id > self._newest_request_id:
                     self._newest_request_id = stream.id
-                    self._begin(stream, heads.parse_request_headers(value), ended)
+                    self._begin(stream, grpc_headers.parse_request_headers(value), ended)
                 elif call is not None:
                     # Trailers, which end a request.
                     call.receive(b"", True)
