@@ -169,12 +169,12 @@ def _metadata_of(error: ApiError) -> dict[str, str]:
 
 def _bad_request(error: ApiError) -> details.BadRequest:
     """Returns as many of the error's violations as fit into half of the trailers' size limit."""
-    left = METADATA_BYTES_MAX // 2
+    bytes_left = METADATA_BYTES_MAX // 2
     answer = details.BadRequest()
     for violation in error.violations:
         # The 16 bytes allow for protobuf's tags and lengths.
-        left -= len(violation.path) + len(violation.message) + len(violation.reason) + 16
-        if left < 0:
+        bytes_left -= len((violation.path + violation.message + violation.reason).encode()) + 16
+        if bytes_left < 0:
             break
         answer.field_violations.add(
             field=violation.path, description=violation.message, reason=violation.reason

@@ -172,8 +172,9 @@ async def test_hundreds_of_violations_all_arrive() -> None:
     assert got.message == sent.message
 
 
-async def test_violations_beyond_the_limit_are_left_out() -> None:
-    many = [Violation(f"field{n}", "x" * 1000) for n in range(2000)]
+@pytest.mark.parametrize("character", ["x", "\N{ROCKET}"], ids=["one byte", "four bytes"])
+async def test_violations_beyond_the_limit_are_left_out(character: str) -> None:
+    many = [Violation(f"field{n}", character * 500) for n in range(2000)]
     async with serving(raising(invalid("Pod", "web", many))) as (_, caller, _):
         got = await caller.error(caller.call_raw)
     assert isinstance(got, Invalid)
