@@ -223,7 +223,7 @@ def _describe_other_threads() -> str:
 
 def _is_waiting(stack: str) -> bool:
     # The second test finds the thread that sends Raft heartbeats while the event loop is blocked.
-    return stack.startswith(_WAITING_THREADS) or "stand_in.StandIn" in stack
+    return stack.startswith(_WAITING_THREADS) or ".busy_notifier." in stack
 
 
 def _format_stack(frame: FrameType | None) -> str:

@@ -1,7 +1,7 @@
 """Parses and writes the JSON of objects so that a large one does not pause the event loop.
 
 The C code of the module `json` keeps the interpreter's lock for a whole document, which is half a second for
-the largest object, even in a thread. So in a thread of `aio.turns.aside`, a document with many values goes
+the largest object, even in a thread. So in a thread of `compute_in_thread`, a document with many values goes
 through that module's Python code, which is slower and can be interrupted. The results are the same.
 """
 

@@ -16,7 +16,7 @@ _VALUE_MARKS: Final = bytes(range(32)) + b",[{"
 # With this factor, data of about 750 values weighs LONG_BYTES however short it is.
 _BYTES_PER_MARK: Final = 22
 
-# `aio.turns.aside` sets it for its thread. It is None on the event loop.
+# `compute_in_thread` sets it for its thread. It is None on the event loop.
 PAUSE: Final[ContextVar[Callable[[], None] | None]] = ContextVar("pause", default=None)
 
 

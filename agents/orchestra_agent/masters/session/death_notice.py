@@ -27,7 +27,7 @@ def encode_call(
             frames.PREFACE,
             frames.settings({}),
             frames.frame(frames.HEADERS, frames.END_HEADERS, 1, block),
-            frames.frame(frames.DATA, frames.END_STREAM, 1, framed(message, packs=False)),
+            frames.frame(frames.DATA, frames.END_STREAM, 1, framed(message, compress=False)),
         )
     )
 
