@@ -58,13 +58,12 @@ class Acceptor:
         """Prepares to accept connections.
 
         make_http2, make_http1: create the protocol object that serves a connection. Without `make_http1`,
-        only
-            HTTP/2 is served.
+            only HTTP/2 is served.
         tls: None for plain text only.
         connections: the server's established connections. Only their number is used.
         connections_max: the limit for established and pending connections together.
         make_room: closes an established connection that matters less than a new one, and returns whether it
-        did.
+            did.
         Raises: UsageError for unusable certificates.
         """
         self.make_http1 = make_http1

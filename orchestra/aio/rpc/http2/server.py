@@ -45,8 +45,7 @@ class Http2Server:
     calls_max: the limit of concurrent calls on all connections together.
     tls: None for plain text only.
     is_guarded: callers are authenticated. At the connection limit, an unauthenticated connection is then
-    closed to
-        make room for a new one.
+        closed to make room for a new one.
     web: answers the requests that are not gRPC calls. Without it, the port accepts only HTTP/2.
     Raises: UsageError for certificates that cannot be used.
     """

@@ -1,8 +1,7 @@
 """One call on Orchestra's own gRPC server. It implements `rpc.contract.Context` for the method's handler.
 
 `ServerConnection` creates the call, and passes it the events of its HTTP/2 stream. The call runs the handler
-in a
-task: at once for streamed requests, and otherwise when the single request is complete. It then sends the
+in a task: at once for streamed requests, and otherwise when the single request is complete. It then sends the
 responses and the status.
 """
 

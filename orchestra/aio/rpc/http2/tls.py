@@ -35,10 +35,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     `protocol.connection_made` is called after a successful handshake.
 
     server_name: on a client, the name or address that the server's certificate must be valid for. None on a
-    server.
+        server.
     on_handshake_done: called once, with "" on success, or with the reason why the handshake has failed.
     check: receives the server's certificate and its CA certificate as DER, and returns a reason to reject it,
-    or "".
+        or "".
     make_http1: creates the protocol object to use instead of `protocol` if ALPN has not selected HTTP/2.
     use_small_buffers: processes data in small chunks, which takes more time but less memory.
     """
