@@ -14,7 +14,7 @@ import pytest
 from orchestra_agent.pod_model.spec.security import DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import privilege, syscalls
+from orchestra_agent.runtime.spawner import defaults, privilege, syscalls
 from tests.integration.machine import PATH, Machine
 from tests.needs import needs_root
 
@@ -165,6 +165,6 @@ def test_a_starting_process_cannot_be_traced_by_the_containers_user() -> None:
     child = os.fork()
     if child == 0:
         able = {"capabilities": DEFAULT_CAPABILITIES, "new_privileges": False, "user": None, "group": None}
-        privilege.restrict({**able, "groups": [], "devices": [], "named_groups": False}, b"")
+        privilege.restrict(defaults.completed_security(able), b"")
         os._exit(ctypes.CDLL(None).prctl(3, 0, 0, 0, 0))  # PR_GET_DUMPABLE
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0

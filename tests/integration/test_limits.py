@@ -17,7 +17,7 @@ import pytest
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner import defaults, process_tags
 from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.forker import Forker
 from tests.integration.machine import PATH, SLEEP, Machine, groups_named
@@ -165,7 +165,7 @@ def test_cgroup_v2_with_real_files(tmp_path: Path) -> None:
 
 async def check_cgroup_v2(tmp_path: Path) -> None:
     node_tag = process_tags.new_node_tag()
-    groups = Cgroups.of(node_tag, unified_only(tmp_path), version=2)
+    groups = Cgroups.create(node_tag, unified_only(tmp_path), version=2)
     assert groups.version == 2
     groups.make("pod", {"memory": 0})
     groups.make("pod/main.1", {"cpu_request": 100})
@@ -191,14 +191,14 @@ def test_a_container_is_forked_into_its_group_with_cgroup_v2(tmp_path: Path) -> 
 async def check_fork_into_group(tmp_path: Path) -> None:
     forker = Forker(process_tags.new_node_tag(), None).open()
     forker.cgroups.remove("")
-    forker.cgroups = Cgroups.of(process_tags.new_node_tag(), unified_only(tmp_path), version=2)
-    sandbox = forker.open_sandbox({"pod": "p"})
+    forker.cgroups = Cgroups.create(process_tags.new_node_tag(), unified_only(tmp_path), version=2)
+    sandbox = forker.open_sandbox(defaults.completed_request({"pod": "p"}, "open"))
     log = tmp_path / "log"
     request = {
         "id": 1, "container": "p/c/1", "argv": ["cat", "/proc/self/cgroup"], "env": PATH, "cwd": "/",
         "log": str(log), "log_bytes_max": 10_000, "log_files_max": 2,
     }  # fmt: skip
-    process = forker.start(sandbox, request)
+    process = forker.start(sandbox, {**defaults.blank_config(), **request})
     assert (await asyncio.to_thread(os.waitpid, process.pid, 0))[1] == 0
     for capture in process.captures:
         capture.drain()

@@ -16,7 +16,9 @@ AS_NOBODY = (sys.executable, str(Path(__file__).parent / "network/as_nobody.py")
 # Starts a container as the spawner does, but can do without an overlayfs that the kernel has.
 PROGRAM = """
 import os, sys
-from orchestra_agent.runtime.spawner import child, namespaces
+from orchestra_agent.runtime.spawner import child
+from orchestra_agent.runtime.spawner import defaults
+from orchestra_agent.runtime.spawner import namespaces
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 
@@ -30,13 +32,14 @@ if overlay == "no":
     node.image_options = node.overlay_options = ""
 pod = PodRootfs.make(node, "p", {"/etc/hostname": "of-the-pod\\n"})
 os.dup2(os.open("/", os.O_PATH), 99)
-request = dict(
-    container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(),
+config = dict(
+    defaults.blank_config(), container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(),
     shown=("/bin", "/lib", "/lib64", "/usr"), cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
 )
+shared = namespaces.make_shared(defaults.completed_request({"hostname": "p"}, "open"), namespaces.SpareNamespaces())
 child.run(
-    request, tag=1, namespaces=namespaces.make_shared({"hostname": "p"}, namespaces.SpareNamespaces()), node=node, pod=pod, enter=-1,
-    stdio=(0, 1, 2), status=os.open("status", os.O_WRONLY | os.O_CREAT), begin=child.rootfs.stage,
+    config, tag=1, namespaces=shared, node=node, pod=pod, mount_namespace=-1,
+    stdio=(0, 1, 2), status_fd=os.open("status", os.O_WRONLY | os.O_CREAT), begin=child.rootfs.stage,
 )
 """
 

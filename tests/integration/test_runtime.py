@@ -22,7 +22,7 @@ from orchestra_agent.runtime.contract import (
 )
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner import defaults, process_tags
 from orchestra_agent.runtime.spawner.forker import Forker
 from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files
 from tests.needs import needs_root
@@ -467,13 +467,13 @@ async def test_a_failed_fork_leaks_no_descriptor(tmp_path: Path, monkeypatch: py
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
     forker = Forker(process_tags.new_node_tag(), None).open()
-    sandbox = forker.open_sandbox({"pod": "p"})
+    sandbox = forker.open_sandbox(defaults.completed_request({"pod": "p"}, "open"))
     log = str(tmp_path / "log")
     request = {"container": "p/c/1", "log": log, "log_bytes_max": 1000, "log_files_max": 2}
     monkeypatch.setattr(os, "fork", refused)
     before = open_files()
     with pytest.raises(BlockingIOError):
-        forker.start(sandbox, request)
+        forker.start(sandbox, {**defaults.blank_config(), **request})
     assert open_files() <= before
     forker.close_sandbox(sandbox)
     forker.cgroups.remove("")

@@ -1,4 +1,8 @@
-"""Runs containers on this node: the Runtime contract, and the spawner process behind it.
+"""The agent's container runtime: the role that containerd and runc have for a kubelet.
 
-Restart policies, probes and the master are the pod worker's business (`pods`, `pod_model`).
+Start reading at `contract`, which defines the interface `Runtime`. `local` implements it by requests to the
+spawner, a separate process that is the parent of every container (see the package `spawner`). `launcher`
+starts that process, and `client` and `connection` carry the requests.
+
+Restart policies, probes and status reports are not part of this package: each pod's worker handles them.
 """

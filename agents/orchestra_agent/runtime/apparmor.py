@@ -1,6 +1,7 @@
-"""Loads the AppArmor profile that the type RuntimeDefault stands for.
+"""Generates the AppArmor profile for `appArmorProfile.type: RuntimeDefault`, and loads it into the kernel.
 
-It forbids what the default profiles of container engines forbid. Source: apparmor.d(5).
+`LocalRuntime.recover` calls `load_default` when the agent starts. The profile forbids the same operations as
+the default profiles of Docker and containerd. Source: apparmor.d(5).
 """
 
 import subprocess
@@ -13,30 +14,36 @@ from orchestra_agent.runtime.spawner import syscalls
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor")
 _OWN_PROFILE = Path("/proc/self/attr/current")
-# Without this line a newer parser restricts more than the rules say, such as Unix sockets.
+# Unless the profile names this ABI, a newer parser restricts more than the rules say, such as Unix sockets.
 _ABI = Path("/etc/apparmor.d/abi/3.0")
 _TIMEOUT_S = 60.0
 
 
-def _all_but(folder: str, *names: str) -> list[str]:
-    """Patterns for each path below a folder that begins with none of the names. AppArmor has no negation."""
-    beginnings = sorted({name[:length] for name in names for length in range(len(name))})
+def _patterns_except(folder: str, *names: str) -> list[str]:
+    """Returns patterns that match the paths below a folder that begin with none of the names.
+
+    AppArmor has no negation, so there is one pattern for each position at which a path can first differ.
+    """
+    prefixes = sorted({name[:length] for name in names for length in range(len(name))})
     patterns = []
-    for start in beginnings:
-        following = sorted({name[len(start)] for name in names if name.startswith(start)})
-        patterns.append(f"{folder}/{start}[^/{''.join(following)}]**")
+    for prefix in prefixes:
+        next_characters = sorted({name[len(prefix)] for name in names if name.startswith(prefix)})
+        patterns.append(f"{folder}/{prefix}[^/{''.join(next_characters)}]**")
     return patterns
 
 
 def default_profile(agent: str, *, has_abi: bool) -> str:
-    """The profile's text. agent: the profile of the agent, which signals containers."""
-    # A container writes only to its processes' folders, its shared memory's limits and its control groups.
+    """Returns the text of the profile.
+
+    `agent` is the name of the agent's own profile, from which containers must accept signals.
+    """
+    # In /proc and /sys, a container may write only to /proc/PID, /proc/sys/kernel/shm* and its cgroups.
     read_only = (
         "/proc/*",
         "/proc/[^1-9s/]*/**",
         "/proc/s[^y/]*/**",
-        *_all_but("/proc/sys", "kernel/shm"),
-        *_all_but("/sys", "fs/cgroup"),
+        *_patterns_except("/proc/sys", "kernel/shm"),
+        *_patterns_except("/sys", "fs/cgroup"),
     )
     hidden = (
         "/proc/kcore", "/proc/sysrq-trigger", "/sys/devices/virtual/powercap/**", "/sys/firmware/**",
@@ -56,11 +63,11 @@ def default_profile(agent: str, *, has_abi: bool) -> str:
 
 
 def load_default() -> str:
-    """Loads the profile into the kernel. Returns why containers cannot have profiles here, "" if they can."""
+    """Loads the profile into the kernel. Returns "" on success, or else why this node cannot use AppArmor."""
     try:
         if not _POLICY.exists() or not _ENABLED.read_text().startswith("Y"):
             return NO_APPARMOR
-        agent = _OWN_PROFILE.read_text().strip().partition(" (")[0]
+        agent_profile = _OWN_PROFILE.read_text().strip().partition(" (")[0]
     except OSError:
         return NO_APPARMOR
     if not syscalls.is_host_root():
@@ -68,14 +75,14 @@ def load_default() -> str:
     if not (parser := program("apparmor_parser")):
         return "this node has no apparmor_parser: install the package apparmor"
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             [parser, "--replace", "--skip-cache"],
-            input=default_profile(agent, has_abi=_ABI.exists()).encode(),
+            input=default_profile(agent_profile, has_abi=_ABI.exists()).encode(),
             capture_output=True,
             timeout=_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"apparmor_parser failed: {error}"
-    said = " ".join(done.stderr.decode(errors="replace").split())
-    return f"apparmor_parser failed: {said}" if done.returncode else ""
+    stderr = " ".join(result.stderr.decode(errors="replace").split())
+    return f"apparmor_parser failed: {stderr}" if result.returncode else ""

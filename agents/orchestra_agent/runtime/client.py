@@ -1,4 +1,11 @@
-"""Requests to the spawner, its replies, and its events (see `spawner.connection` for the protocol)."""
+"""Sends the agent's requests to the spawner, matches the replies to them, and receives the spawner's events.
+
+The spawner is the process that runs the node's containers. `local.LocalRuntime` is the only user of this
+client, and `spawner.protocol` defines the messages. A "command" is a program that is executed in a running
+container, as by `kubectl exec`.
+"""
+
+from __future__ import annotations
 
 import asyncio
 import contextlib
@@ -6,7 +13,7 @@ import itertools
 import json
 import os
 from collections.abc import AsyncIterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime.connection import FRAME_MAX, SpawnerConnection
@@ -14,138 +21,265 @@ from orchestra_agent.runtime.contract import Command, Exit, RuntimeFailure, Runt
 from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import close_all
 
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner import protocol
+
+    class _CommandReply(protocol.ExecuteStreamingReply):
+        """The spawner's reply, with the object that the client has created for the command."""
+
+        handle: Command
+
+
 log = get_logger("agent.runtime")
 
 REQUEST_TIMEOUT_S = 30.0
 _SHUTDOWN_TIMEOUT_S = 10.0
 # Killing containers can take a while on a machine that swaps.
 CLOSE_TIMEOUT_S = 120.0
-# From the end of the connection to the end of the spawner.
+# How long to wait for the spawner to exit after it has closed the connection.
 _REAP_TIMEOUT_S = 2.0
 # The exit code of a container whose program could not be run.
-_NOT_RUN = 128
+_EXIT_CODE_NOT_RUN = 128
+_CONTAINER_STATE_DEFAULTS: protocol.ContainerStateOptions = {
+    "user": (), "signalled": False, "oom_killed": False,
+}  # fmt: skip
 
 
 class RequestTimeout(RuntimeFailure):
-    """The spawner did not answer in time. It may still do what was asked."""
+    """The spawner did not reply in time. It may still carry out the request."""
 
 
 class SpawnerClient:
-    """One task reads the connection, resolves replies and queues exits.
-
-    child: the spawner's pid if this process started it, and so has to reap it; otherwise 0.
-    """
+    """The client for one connection. A background task reads it, resolves replies and queues exits."""
 
     def __init__(self, connection: SpawnerConnection, child: int = 0) -> None:
+        # The spawner's pid if this process has started it, and so has to reap it; otherwise 0.
         self.child = child
         self._connection = connection
-        # Starts at random: replies to an earlier agent's requests may still come.
+        # Request ids start at a random number, because replies to an earlier agent's requests may still come.
         self._ids = itertools.count(int.from_bytes(os.urandom(6), "big"))
-        self._pending: dict[int, asyncio.Future[dict[str, Any]]] = {}
-        # Exit codes of commands that run.
+        # The operation and the future reply of each unanswered request, by its id.
+        self._pending: dict[int | None, tuple[str, asyncio.Future[protocol.Reply]]] = {}
+        # The future exit code of each running interactive command, by its name.
         self._commands: dict[str, asyncio.Future[int]] = {}
-        # None: the spawner has ended. Bound: one exit a container, and the node's pods bound these.
+        # None means that the spawner is lost. There is one exit for each container, which bounds the queue.
         self._exits: asyncio.Queue[Exit | None] = asyncio.Queue()
+        # Whether this agent has received the list of containers (the operation `list`).
         self._has_list = False
-        # Why the spawner is lost, "" while it is there.
-        self._lost = ""
+        # Why the spawner is lost; "" while the connection works.
+        self._why_lost = ""
         self._task = asyncio.get_running_loop().create_task(self._read(), name="spawner-client")
 
     # -- requests --------------------------------------------------------------------------------
 
-    async def call(self, op: str, timeout_s: float = REQUEST_TIMEOUT_S, **fields: Any) -> dict[str, Any]:
+    # The request and the reply of each operation. Only mypy reads these overloads.
+    if TYPE_CHECKING:
+
+        @overload
+        async def call(self, op: Literal["shutdown"], timeout_s: float = ...) -> protocol.Reply: ...
+        @overload
+        async def call(self, op: Literal["version"]) -> protocol.VersionReply: ...
+        @overload
+        async def call(
+            self, op: Literal["renew"], **fields: Unpack[protocol.RenewRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["list"], **fields: Unpack[protocol.ListOptions]
+        ) -> protocol.ListReply: ...
+        @overload
+        async def call(
+            self, op: Literal["open"], **fields: Unpack[protocol.OpenRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self,
+            op: Literal["network", "close", "forget"],
+            timeout_s: float = ...,
+            **fields: Unpack[protocol.PodRequest],
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["file"], **fields: Unpack[protocol.FileRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["start"], timeout_s: float = ..., **fields: Unpack[protocol.StartRequest]
+        ) -> protocol.StartReply: ...
+        @overload
+        async def call(
+            self, op: Literal["kill", "attach", "end_input"], **fields: Unpack[protocol.ContainerRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["signal"], **fields: Unpack[protocol.SignalRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["limit"], **fields: Unpack[protocol.LimitRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["stats"], **fields: Unpack[protocol.StatsOptions]
+        ) -> protocol.StatsReply: ...
+        @overload
+        async def call(
+            self,
+            op: Literal["execute"],
+            timeout_s: float = ...,
+            **fields: Unpack[protocol.ExecuteSyncRequest],
+        ) -> protocol.ExecuteSyncReply: ...
+        @overload
+        async def call(
+            self, op: Literal["execute"], **fields: Unpack[protocol.ExecuteStreamingRequest]
+        ) -> _CommandReply: ...
+        @overload
+        async def call(
+            self, op: Literal["hang_up"], **fields: Unpack[protocol.HangUpRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["lease"], **fields: Unpack[protocol.LeaseRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["bequeath"], **fields: Unpack[protocol.DeathNoticeRequest]
+        ) -> protocol.DeathNoticeReply: ...
+        @overload
+        async def call(self, op: Literal["dns"], **fields: Unpack[protocol.DnsRequest]) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["listen"], **fields: Unpack[protocol.ListenRequest]
+        ) -> protocol.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["keep_listening"], **fields: Unpack[protocol.KeepListeningRequest]
+        ) -> protocol.Reply: ...
+
+    async def call(self, op: str, timeout_s: float = REQUEST_TIMEOUT_S, **fields: object) -> protocol.Reply:
         """Sends a request and returns its reply. Raises: RuntimeLost, RequestTimeout, RuntimeFailure."""
-        if self._lost:
-            raise RuntimeLost(self._lost)
-        number = next(self._ids)
-        reply = asyncio.get_running_loop().create_future()
-        self._pending[number] = reply
+        if self._why_lost:
+            raise RuntimeLost(self._why_lost)
+        request_id = next(self._ids)
+        future = asyncio.get_running_loop().create_future()
+        self._pending[request_id] = (op, future)
         try:
-            self._send(number, op, fields)
+            self._send(request_id, op, fields)
             async with asyncio.timeout(timeout_s):
-                message: dict[str, Any] = await reply
+                reply: protocol.Reply = await future
         except TimeoutError:
             raise RequestTimeout(f"the spawner did not answer {op} within {timeout_s:g} s") from None
         finally:
-            self._pending.pop(number, None)
-        if not message["ok"]:
-            raise RuntimeFailure(message["error"], message.get("errno", 0), message.get("stage", ""))
-        return message
+            self._pending.pop(request_id, None)
+        return reply
 
-    def post(self, op: str, **fields: Any) -> None:
+    if TYPE_CHECKING:
+
+        @overload
+        def post(self, op: Literal["kill"], **fields: Unpack[protocol.ContainerRequest]) -> None: ...
+        @overload
+        def post(self, op: Literal["remember"], **fields: Unpack[protocol.RememberRequest]) -> None: ...
+
+    def post(self, op: str, **fields: object) -> None:
         """Sends a request that gets no reply. The spawner handles requests in order."""
-        if not self._lost:
+        if not self._why_lost:
             self._send(None, op, fields)
 
-    def _send(self, number: int | None, op: str, fields: Mapping[str, Any]) -> None:
-        frame = json.dumps({"op": op, "id": number, **fields}).encode()
+    def _send(self, request_id: int | None, op: str, fields: Mapping[str, object]) -> None:
+        envelope: protocol.Envelope = {"op": op, "id": request_id}
+        frame = json.dumps({**envelope, **fields}).encode()
         if len(frame) > FRAME_MAX:
             raise RuntimeFailure("command and environment together are larger than 8 MiB")
         self._connection.write(frame)
 
     async def exits(self) -> AsyncIterator[Exit]:
-        """Every container's end. Raises: RuntimeLost when the spawner ends."""
+        """Yields the exit of each container. Raises: RuntimeLost when the spawner is lost."""
         while True:
-            found = await self._exits.get()
-            if found is None:
-                raise RuntimeLost(self._lost)
-            yield found
+            container_exit = await self._exits.get()
+            if container_exit is None:
+                raise RuntimeLost(self._why_lost)
+            yield container_exit
 
-    # -- messages --------------------------------------------------------------------------------
+    # -- messages from the spawner ---------------------------------------------------------------
 
     async def _read(self) -> None:
         try:
             while True:
                 message = json.loads(await self._connection.read())
-                match message.get("event"):
-                    case "exit":
-                        self._exits.put_nowait(exit_of(message))
-                    case "command":
-                        ended = self._commands.pop(message["command"], None)
-                        if ended is not None and not ended.done():
-                            ended.set_result(message["code"])
-                    case _:
-                        self._on_reply(message)
+                header: protocol.Header = message
+                header = {"event": "", "given": 0, **header}
+                if header["event"] == "exit":
+                    self._exits.put_nowait(exit_of(message))
+                elif header["event"] == "command":
+                    self._on_command_exit(message)
+                else:
+                    self._on_reply(header, message)
         except OSError as error:
-            self._lose(f"the spawner is gone ({error})")
+            self._mark_lost(f"the spawner is gone ({error})")
         except (ValueError, KeyError) as error:
-            self._lose(f"the spawner sent a message that this agent does not understand ({error!r})")
+            self._mark_lost(f"the spawner sent a message that this agent does not understand ({error!r})")
 
-    def _on_reply(self, message: dict[str, Any]) -> None:
-        message["given"] = fds = self._connection.take_descriptors(message.get("given") or 0)
-        pending = self._pending.pop(message["id"], None)
-        self._has_list = self._has_list or (pending is not None and "records" in message)
-        if pending is None and self._has_list and not message["ok"] and message.get("container"):
-            # An earlier agent started this container, and `list` had it among the running ones.
-            self._exits.put_nowait(_failed_start(message))
-        if pending is None or pending.done():
-            # The caller has given up. A command without its streams ends.
+    def _on_command_exit(self, event: protocol.CommandEvent) -> None:
+        exit_code = self._commands.pop(event["command"], None)
+        if exit_code is not None and not exit_code.done():
+            exit_code.set_result(event["code"])
+
+    def _on_reply(self, header: protocol.Header, message: Any) -> None:
+        """Passes a reply to its caller. `message` is parsed JSON, whose type depends on the request."""
+        reply: protocol.Reply = message
+        fds = reply["given"] = self._connection.take_descriptors(header["given"] or 0)
+        op, future = self._pending.pop(header["id"], ("", None))
+        if future is None and self._has_list and not reply["ok"]:
+            self._on_unexpected_error(message)
+        if op == "list" and reply["ok"]:
+            self._has_list = True
+        if future is None or future.done():
+            # The caller has timed out or was cancelled. A command ends when its streams are closed.
             close_all(fds)
             return
-        if "command" in message:
-            # Before the caller runs: the command's end may be the next message.
-            ended = asyncio.get_running_loop().create_future()
-            self._commands[message["command"]] = ended
-            message["made"] = Command(message["command"], tuple(fds), ended)
-        pending.set_result(message)
+        if not reply["ok"]:
+            future.set_exception(_failure_of(message))
+            return
+        if op == "execute" and fds:
+            self._register_command(message)
+        future.set_result(reply)
 
-    def _lose(self, why: str) -> None:
-        self._lost = why
-        futures: list[asyncio.Future[Any]] = [*self._pending.values(), *self._commands.values()]
+    def _on_unexpected_error(self, reply: protocol.ProcessErrorReply) -> None:
+        """Reports a failed start that no caller waits for as an exit.
+
+        An earlier agent has started the container, and the reply to `list` had it among the running ones.
+        """
+        # Any other ErrorReply lacks this key.
+        reply = {"container": "", **reply}
+        if reply["container"]:
+            self._exits.put_nowait(_failed_start(reply))
+
+    def _register_command(self, reply: _CommandReply) -> None:
+        # This cannot wait until the caller runs, because the next message may be the command's exit.
+        exit_code = asyncio.get_running_loop().create_future()
+        self._commands[reply["command"]] = exit_code
+        reply["handle"] = Command(reply["command"], tuple(reply["given"]), exit_code)
+
+    def _mark_lost(self, why: str) -> None:
+        """Fails every pending request and command, and all later ones, with RuntimeLost."""
+        self._why_lost = why
+        futures: list[asyncio.Future[protocol.Reply] | asyncio.Future[int]]
+        futures = [future for _, future in self._pending.values()]
+        futures += self._commands.values()
         for future in futures:
             if not future.done():
                 future.set_exception(RuntimeLost(why))
-                # Marks it as seen: nobody may be waiting for a command's end.
+                # Marks the exception as retrieved: a command's exit code may have no waiter.
                 future.exception()
         self._pending.clear()
         self._commands.clear()
         self._exits.put_nowait(None)
 
-    # -- end -------------------------------------------------------------------------------------
+    # -- closing ---------------------------------------------------------------------------------
 
     async def close(self, *, stop: bool) -> None:
-        """Ends the connection. stop: ends every container and the spawner first."""
-        if stop and not self._lost:
+        """Closes the connection. With `stop`, first ends every container and the spawner."""
+        if stop and not self._why_lost:
             with contextlib.suppress(RuntimeFailure):
                 await self.call("shutdown", timeout_s=_SHUTDOWN_TIMEOUT_S)
             with contextlib.suppress(TimeoutError):
@@ -154,12 +288,12 @@ class SpawnerClient:
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
         self._connection.close()
-        if self.child and self._lost:
+        if self.child and self._why_lost:
             await _reap(self.child)
 
 
 async def _reap(child: int) -> None:
-    """Waits for the spawner's end. Bound: 2 s; it may live on if it only dropped this connection."""
+    """Waits up to 2 s for the spawner to exit. It lives on if it has only dropped this connection."""
     ended = asyncio.Event()
     loop = asyncio.get_running_loop()
     fd = syscalls.pidfd_open(child)
@@ -175,21 +309,32 @@ async def _reap(child: int) -> None:
         os.close(fd)
 
 
-def _failed_start(message: Mapping[str, Any]) -> Exit:
-    why = f"{message['stage']}: {message['error']}"
-    started_ns = message["started_ns"]
-    return Exit(message["container"], message["pod"], _NOT_RUN, 0, started_ns, started_ns, why)
+def _failure_of(reply: protocol.ErrorReply) -> RuntimeFailure:
+    reply = {"errno": 0, "stage": "", **reply}
+    return RuntimeFailure(reply["error"], reply["errno"], reply["stage"])
 
 
-def exit_of(message: Mapping[str, Any]) -> Exit:
-    """A container that has ended, as the spawner describes it."""
+def _failed_start(reply: protocol.ProcessErrorReply) -> Exit:
+    why = f"{reply['stage']}: {reply['error']}"
+    started_ns = reply["started_ns"]
+    return Exit(reply["container"], reply["pod"], _EXIT_CODE_NOT_RUN, 0, started_ns, started_ns, why)
+
+
+def completed_state(state: protocol.ContainerState) -> protocol.ContainerState:
+    """Returns a container's state with the keys that an older spawner leaves out."""
+    return {**_CONTAINER_STATE_DEFAULTS, **state}
+
+
+def exit_of(state: protocol.ContainerState) -> Exit:
+    """Converts the spawner's description of a container that has ended."""
+    state = completed_state(state)
     return Exit(
-        message["container"],
-        message["pod"],
-        message["code"],
-        message["signal"],
-        message["started_ns"],
-        message["exited_ns"],
-        oom_killed=message.get("oom_killed", False),
-        user=tuple(message.get("user", ())),
+        state["container"],
+        state["pod"],
+        state["code"],
+        state["signal"],
+        state["started_ns"],
+        state["exited_ns"],
+        oom_killed=state["oom_killed"],
+        user=tuple(state["user"]),
     )

@@ -1,6 +1,7 @@
-"""The agent's end of the spawner's socket: frames, and the descriptors that come with them.
+"""The agent's connection to its spawner, the process that runs the node's containers.
 
-(asyncio's own streams drop descriptors.)
+It carries frames (a length of 4 bytes, then the content) and the file descriptors that the spawner passes
+with them. asyncio's own streams would drop the descriptors. `client` builds requests and replies on top.
 """
 
 import asyncio
@@ -9,26 +10,33 @@ import socket
 from collections import deque
 
 FRAME_MAX = 8 << 20
-_READ = 1 << 18
+# The most bytes, and the most file descriptors, that one read takes from the socket.
+_READ_BYTES = 1 << 18
 _DESCRIPTORS_MAX = 16
 
 
 class SpawnerConnection:
-    """One connection, on the running event loop. Bound: three frames are read ahead, then it breaks."""
+    """A connected Unix socket on the running event loop.
+
+    The connection fails if more than three frames of the largest size are received and not yet read.
+    """
 
     def __init__(self, spawner: socket.socket) -> None:
         spawner.setblocking(False)
-        self._spawner = spawner
+        self._socket = spawner
         self._loop = asyncio.get_running_loop()
         self._received = bytearray()
         self._unsent = bytearray()
+        # Received file descriptors that no caller has taken yet, in the order of their frames.
         self._descriptors: deque[int] = deque()
+        # Wakes `read` when data has arrived or the connection has failed.
         self._changed = asyncio.Event()
+        # Why the connection has failed; None while it works.
         self._error: OSError | None = None
         self._loop.add_reader(spawner.fileno(), self._on_readable)
 
     async def read(self) -> bytes:
-        """The next frame. Raises: OSError when the spawner has closed the connection."""
+        """Returns the next frame. Raises: OSError when the spawner has closed the connection."""
         while True:
             size = int.from_bytes(self._received[:4], "big") if len(self._received) >= 4 else FRAME_MAX
             if len(self._received) >= 4 + size:
@@ -41,67 +49,68 @@ class SpawnerConnection:
             await self._changed.wait()
 
     def take_descriptors(self, count: int) -> list[int]:
-        """The descriptors that came with the last frame, which names their number. The caller closes them."""
+        """Returns the descriptors of the last frame, which states their count. The caller closes them."""
         return [self._descriptors.popleft() for _ in range(count)]
 
     def write(self, frame: bytes) -> None:
-        """Sends a frame, as soon as the spawner reads it."""
+        """Sends a frame without blocking. What the socket does not take at once is buffered."""
         was_waiting = bool(self._unsent)
         self._unsent += len(frame).to_bytes(4, "big") + frame
         if not was_waiting:
             self._flush()
             if self._unsent:
-                self._loop.add_writer(self._spawner.fileno(), self._on_writable)
+                self._loop.add_writer(self._socket.fileno(), self._on_writable)
 
     def close(self) -> None:
-        """Ends the connection. May be repeated."""
-        if self._spawner.fileno() >= 0:
-            self._loop.remove_reader(self._spawner.fileno())
-            self._loop.remove_writer(self._spawner.fileno())
-            self._spawner.close()
+        """Closes the connection. May be called again."""
+        if self._socket.fileno() >= 0:
+            self._loop.remove_reader(self._socket.fileno())
+            self._loop.remove_writer(self._socket.fileno())
+            self._socket.close()
         while self._descriptors:
             os.close(self._descriptors.popleft())
 
     def _on_readable(self) -> None:
         try:
             data, fds, _, _ = socket.recv_fds(
-                self._spawner, _READ, _DESCRIPTORS_MAX, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT
+                self._socket, _READ_BYTES, _DESCRIPTORS_MAX, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT
             )
         except (BlockingIOError, InterruptedError):
             return
         except OSError as error:
-            self._break(error)
+            self._fail(error)
             return
         for fd in fds:
-            # recv_fds may ignore its flags. A helper process must not keep a port or a namespace alive.
+            # recv_fds may ignore its flags. A subprocess of the agent must not keep a port or a namespace
+            # alive.
             os.set_inheritable(fd, False)
         self._descriptors.extend(fds)
         self._received += data
         if not data:
-            self._break(ConnectionResetError("it has closed the connection"))
+            self._fail(ConnectionResetError("it has closed the connection"))
         elif len(self._received) > 3 * FRAME_MAX:
-            self._break(ConnectionAbortedError("it sends more than was asked for"))
+            self._fail(ConnectionAbortedError("it sends more than was asked for"))
         self._changed.set()
 
     def _on_writable(self) -> None:
         self._flush()
         if not self._unsent:
-            self._loop.remove_writer(self._spawner.fileno())
+            self._loop.remove_writer(self._socket.fileno())
 
     def _flush(self) -> None:
         try:
             while self._unsent:
-                del self._unsent[: self._spawner.send(self._unsent)]
+                del self._unsent[: self._socket.send(self._unsent)]
         except (BlockingIOError, InterruptedError):
             pass
         except OSError as error:
-            self._break(error)
+            self._fail(error)
 
-    def _break(self, error: OSError) -> None:
-        """read() raises the error once complete frames are read."""
+    def _fail(self, error: OSError) -> None:
+        """Marks the connection as failed. `read` raises the error after the last complete frame."""
         self._error = self._error or error
         self._unsent.clear()
-        if self._spawner.fileno() >= 0:
-            self._loop.remove_reader(self._spawner.fileno())
-            self._loop.remove_writer(self._spawner.fileno())
+        if self._socket.fileno() >= 0:
+            self._loop.remove_reader(self._socket.fileno())
+            self._loop.remove_writer(self._socket.fileno())
         self._changed.set()

@@ -1,12 +1,18 @@
-"""The Runtime contract: what a pod's worker asks of the node, as the kubelet asks a CRI runtime.
+"""The interface between a pod's worker and the node's container runtime, like the kubelet's CRI.
 
-A container's name is `<pod uid>/<container>/<run>`. Each restart is a new run with a name of its own, so a
-late message about one run is never taken for another's.
+`local.LocalRuntime` implements `Runtime` by requests to the spawner, a separate process that is the parent of
+every container and outlives the agent. The other classes here are its arguments and results.
+
+- A container's name is `<pod uid>/<container>/<run>`. Each restart is a new run with a name of its own, so a
+  late message about one run is never mistaken for a message about another.
+- A command is a program that is executed in a running container: a probe, a hook or `kubectl exec`.
+- The node's lease is the time until which the masters promise not to start its pods elsewhere. Pods that must
+  never run twice are "leased", which means that they are killed when the lease expires.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from dataclasses import field
-from typing import Any, Protocol
+from typing import Protocol
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
@@ -17,11 +23,13 @@ NO_APPARMOR = "AppArmor is not enabled on the host"
 
 
 class RuntimeFailure(OrchestraError):
-    """A request failed; str() says why. errno: 0 if there is none. stage: the step of a start that failed."""
+    """A request to the runtime has failed; str() gives the reason."""
 
     def __init__(self, message: str, errno: int = 0, stage: str = "") -> None:
         super().__init__(message)
+        # 0 if the cause was no OSError.
         self.errno = errno
+        # The step of a container's start that has failed, such as "volumes" or "exec".
         self.stage = stage
 
 
@@ -29,107 +37,102 @@ class RuntimeLost(RuntimeFailure):
     """The spawner has ended, and every container with it."""
 
 
-def fields_of(flat: Any) -> dict[str, Any]:
-    """Returns the fields of a dataclass with slots. `dataclasses.asdict` would take time to copy each."""
-    return {name: getattr(flat, name) for name in flat.__slots__}
-
-
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Resources of a container or pod; 0 for no limit.
+    """The resources of a container or a pod. 0 means no limit."""
 
-    Units: cpu in thousandths of a core, memory in bytes, pids in processes and threads. cpu_request: its
-    share when processors are busy.
-    """
-
+    # In thousandths of a core. The request determines the share of CPU time when all cores are busy.
     cpu_request: int = 0
     cpu_limit: int = 0
+    # In bytes.
     memory: int = 0
+    # The number of processes and threads.
     pids: int = 0
-
-    def as_dict(self) -> dict[str, int]:
-        """Returns the limits in the form that the spawner's requests use."""
-        return fields_of(self)
 
 
 @dataclass(frozen=True, slots=True)
 class Security:
-    """A container's user and privileges.
+    """A container's user and privileges, from its securityContext and its image."""
 
-    user, group: None for the agent's own. groups: more groups; named_groups adds those that /etc/group lists
-    the user in. capabilities: a bit for each, by the kernel's numbers. new_privileges: whether set-uid
-    programs work. unmasked: whether all of /proc is visible. seccomp: `default`, "" for no filter, or a
-    profile's path below the data directory. devices: of the node, in the container's /dev too.
-    """
-
+    # The uid and the gid. None stands for the image's, or else for the agent's own.
     user: int | None = None
     group: int | None = None
+    # Supplementary groups.
     groups: tuple[int, ...] = ()
+    # Whether to add the groups that list the user in the container's /etc/group.
     named_groups: bool = True
+    # A mask with one bit for each capability, by the kernel's numbers.
     capabilities: int = 0
     privileged: bool = False
+    # allowPrivilegeEscalation: whether set-uid programs work.
     new_privileges: bool = False
+    # readOnlyRootFilesystem.
     read_only: bool = False
+    # procMount: Unmasked, which leaves all of /proc visible.
     unmasked: bool = False
+    # "default", "" for no filter, or the path of a profile below the agent's data directory.
     seccomp: str = "default"
+    # Paths of the node's devices that also appear in the container's /dev.
     devices: tuple[str, ...] = ()
-    # USER[:GROUP] of the image, by name or number, where `user` and `group` are None.
+    # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
     image_user: str = ""
-    # Whether the pod's namespace enforces a level of Pod Security.
+    # Whether the pod's namespace enforces a level of Pod Security, so that the node's files are hidden.
     confined: bool = False
-    # Whether the agent's supplementary groups stay, in place of all others.
+    # Whether the process keeps the agent's supplementary groups instead of getting its own.
     keeps_groups: bool = False
-    # Whether the root is an image's. The process then has its capabilities until exec, as under runc.
+    # Whether the container runs an image. The process then keeps its capabilities until exec, as under runc.
     of_image: bool = False
-    # The name of an AppArmor profile that the kernel has, "" for none.
+    # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str = ""
-    # Whether a volume hides the image's /etc/passwd or /etc/group, which still decide the user and groups.
+    # Whether a volume covers the image's /etc/passwd or /etc/group, which still determine user and groups.
     hides_accounts: bool = False
-    # Whether a user other than root has the capabilities too, in every program that it runs.
+    # Whether the capabilities are ambient, so that a user other than root has them in every program.
     is_ambient: bool = False
-    # Whether its threads wait for their turn when they wake, and preempt no other program: see sched(7).
+    # Whether it has the policy SCHED_BATCH, whose threads preempt no others when they wake: see sched(7).
     is_batch: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """What a container has at `/`.
+    """A container's root file system. Orchestra can run programs of the node as well as images."""
 
-    base: `node`, the node's files below a writable layer; `live`, the node's files read-only; `programs`,
-    only the node's paths in `shown`, read-only; or `image`.
-    layers: the image's directories, the lowest first. On the node's files only their /app counts.
-    image_volumes: the image's VOLUMEs, each of which becomes a mount that ends with the container.
-    """
-
+    # One of:
+    #   "image"     the image in `layers`
+    #   "node"      the node's files below a writable layer
+    #   "live"      the node's files without an overlay: read-only, and the node's changes show at once
+    #   "programs"  only the node's paths in `shown`, read-only
     base: str = "node"
+    # The directories of the image's layers, the lowest first. With another base only their /app is mounted.
     layers: tuple[str, ...] = ()
+    # The image's VOLUMEs. Each becomes a mount that is removed with the container.
     image_volumes: tuple[str, ...] = ()
     shown: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class SandboxSpec:
-    """What a pod's containers share.
+    """A pod's sandbox: the namespaces, the cgroup and the files that its containers share."""
 
-    memory_volumes: (directory, size in bytes or 0). leased: the pod is killed when the node's lease expires.
-    files: texts by path, in every container. host_*: the node's namespace instead of the pod's own;
-    host_names is the UTS namespace, with the host name.
-    """
-
+    # The pod's uid.
     pod: str
     hostname: str
+    # shareProcessNamespace.
     share_pids: bool = False
+    # The directory of each emptyDir in memory, and its size in bytes (0 for no limit).
     memory_volumes: tuple[tuple[str, int], ...] = ()
     limits: Limits = Limits()
+    # Whether the pod is killed when the node's lease expires.
     leased: bool = False
+    # Files that every container sees, such as /etc/hosts: the text of each, by its path.
     files: Mapping[str, str] = field(default_factory=dict)
+    # Whether the pod uses the node's UTS namespace (with its host name), PID namespace or IPC namespace.
     host_names: bool = False
     host_pids: bool = False
     host_ipc: bool = False
     sysctls: Mapping[str, str] = field(default_factory=dict)
-    # Whether the pod gets an empty network namespace, for the caller to connect.
+    # Whether the pod gets an empty network namespace, which the caller then connects to the pod network.
     own_network: bool = False
-    # For a pod with a user namespace: the file in which the runtime records its range of ids. Otherwise "".
+    # With `hostUsers: false`, the file in which the runtime records the pod's range of ids. Otherwise "".
     user_ids: str = ""
 
 
@@ -139,15 +142,16 @@ class VolumeMount:
 
     # What is mounted: the volume's directory, or a path in it (subPath).
     source: str
+    # The mountPath.
     target: str
     read_only: bool
     # The volume's directory.
     volume: str
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
-    # `node` for a path of the node, `remote` for a file system that is mounted for the pod, `disk` and
-    # `memory` for an emptyDir, `files` and `secrets` for what the agent writes, `token` for the token that
-    # a pod gets unasked; "" for anything else.
+    # The kind of volume: `node` for a hostPath, `remote` for a file system that is mounted for the pod,
+    # `disk` and `memory` for an emptyDir, `files` and `secrets` for volumes whose files the agent writes,
+    # `token` for the automatically mounted service account token, and "" for anything else.
     kind: str = ""
     # Whether the container's own mounts below `target` appear wherever the volume is (Bidirectional).
     is_bidirectional: bool = False
@@ -159,11 +163,7 @@ class VolumeMount:
 
 @dataclass(frozen=True, slots=True)
 class ContainerSpec:
-    """One run of a container.
-
-    scratch: an empty directory for the container's writable layer. oom_score: from -1000 to 1000; when memory
-    runs out the highest is killed first. security: None for the agent's own privileges.
-    """
+    """One run of a container."""
 
     container: str
     pod: str
@@ -172,16 +172,21 @@ class ContainerSpec:
     working_directory: str
     log_path: str
     mounts: tuple[VolumeMount, ...] = ()
+    # An empty directory for the container's writable layer.
     scratch: str = ""
+    # The size at which the log is rotated, and how many files are kept, including the current one.
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
     limits: Limits = Limits()
+    # oom_score_adj, from -1000 to 1000. When memory runs out, the highest score is killed first.
     oom_score: int = 0
-    # stdin: stays open for `attach`. tty: stdin, stdout and stderr are a terminal.
+    # Whether stdin stays open for `attach`.
     stdin: bool = False
+    # Whether stdin, stdout and stderr are a terminal.
     tty: bool = False
-    # A running container whose processes this one sees, "" for none (orchestra debug --target).
+    # A running container whose PID namespace this container joins (`orchestra debug --target`), or "".
     target: str = ""
+    # None leaves the container with the agent's own user and privileges.
     security: Security | None = None
     root: Root = Root()
 
@@ -191,28 +196,30 @@ class RunningContainer:
     """A container whose main process is running."""
 
     pid: int
+    # In nanoseconds since the epoch.
     started_ns: int
-    # Whether `signal` was used on the container.
+    # Whether `Runtime.signal` was called for the container.
     signalled: bool = False
-    # The ids that it has started with: uid, gid, then its other groups. Empty from a spawner of 0.5.0.
+    # The ids that it has started with: uid, gid, then its other groups. A spawner of 0.5.0 reports none.
     user: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """A container has ended, with all its processes. code: 128 + signal if a signal ended it.
-
-    message: why the program could not be run; only if the agent that started it is gone, because `start`
-    raises otherwise. oom_killed: whether the kernel killed a process of it because memory ran out.
-    """
+    """A container has ended, with all its processes."""
 
     container: str
     pod: str
+    # The exit code, or 128 plus the signal's number.
     code: int
+    # The signal that ended the main process, or 0.
     signal: int
     started_ns: int
     exited_ns: int
+    # Why the program could not be run. Usually `Runtime.start` raises that error instead, so this is only
+    # set if the agent has restarted since that call.
     message: str = ""
+    # Whether a process of the container was killed because memory ran out.
     oom_killed: bool = False
     # As in RunningContainer.
     user: tuple[int, ...] = ()
@@ -220,40 +227,43 @@ class Exit:
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """How a command in a container ended. output: the first 10 KiB of stdout and stderr."""
+    """How a command in a container has ended."""
 
     code: int
+    # The first 10 KiB of stdout and stderr.
     output: str
     timed_out: bool
 
 
 @dataclass(frozen=True, slots=True)
 class CommandStreams:
-    """The streams that a command gets: a stdin, or a terminal. rows, columns: 0 if not known."""
+    """The standard streams that an interactive command gets."""
 
     stdin: bool = False
     tty: bool = False
+    # The terminal's size, or 0 if it is unknown.
     rows: int = 0
     columns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command that runs in a container.
+    """An interactive command that runs in a container."""
 
-    streams: non-blocking descriptors, which the caller closes: [stdin], stdout, stderr; or the terminal.
-    ended: its exit code. Raises: RuntimeLost.
-    """
-
+    # The name to pass to `Runtime.hang_up`.
     name: str
+    # Non-blocking file descriptors, which the caller closes: stdin (if requested), stdout and stderr; or only
+    # the terminal.
     streams: tuple[int, ...]
+    # Resolves to the exit code, or raises RuntimeLost.
     ended: Awaitable[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What a container or pod uses."""
+    """The resources that a container or a pod uses."""
 
+    # Milliseconds of CPU time since its start.
     cpu_millis_total: int
     memory_bytes: int
     processes: int
@@ -273,7 +283,7 @@ class ControlGroups:
 
 @dataclass(frozen=True, slots=True)
 class Lacks:
-    """Why the node cannot restrict a pod in each of these ways; "" where it can."""
+    """Why the node does not support each of these security features; "" for a feature that it supports."""
 
     apparmor: str = NO_APPARMOR
     user_namespaces: str = "this node's agent has no namespaces"
@@ -281,35 +291,36 @@ class Lacks:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What an earlier agent has left.
+    """The state that the spawner has kept from an earlier agent."""
 
-    checkpoints: by pod. exits: containers that have ended since the checkpoints. lease_ns: when the node's
-    lease ends, by CLOCK_BOOTTIME.
-    """
-
+    # The text last passed to `Runtime.save_checkpoint`, by pod.
     checkpoints: Mapping[str, str]
+    # The uids of the pods that have a sandbox.
     sandboxes: frozenset[str]
+    # By the container's name.
     running: Mapping[str, RunningContainer]
+    # The containers that have ended since their pods' last checkpoints.
     exits: tuple[Exit, ...]
+    # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int = 0
 
 
 class Runtime(Protocol):
-    """Every method but `exits` raises RuntimeFailure, and has a deadline of its own."""
+    """Runs containers. Each asynchronous request has its own timeout, and raises RuntimeFailure."""
 
     @property
     def isolation(self) -> str:
-        """`namespaces` or `host`."""
+        """`namespaces` if containers get Linux namespaces, or `host` if they are plain processes."""
         ...
 
     @property
     def cgroups(self) -> ControlGroups:
-        """What enforces limits."""
+        """Which limits the node's cgroups can enforce."""
         ...
 
     @property
     def lacks(self) -> Lacks:
-        """What the node cannot do to restrict a pod."""
+        """The security features that the node does not support."""
         ...
 
     @property
@@ -319,22 +330,22 @@ class Runtime(Protocol):
 
     @property
     def spawner_root(self) -> str:
-        """A prefix for paths of memory volumes: the `/` of the spawner, in whose mount namespace these are.
+        """The prefix through which the agent reaches a path in the spawner's mount namespace.
 
-        "": nothing is mounted there.
+        Volumes in memory are mounted only there. It is "" if the spawner has no mount namespace of its own.
         """
         ...
 
     async def open_sandbox(self, spec: SandboxSpec) -> None:
-        """Makes a pod's sandbox. Does nothing if it is open already."""
+        """Creates a pod's sandbox. Does nothing if it is open already."""
         ...
 
     async def network_namespace(self, pod: str) -> int:
-        """A descriptor of the pod's own network namespace, the caller's to close."""
+        """Returns a file descriptor of the pod's own network namespace. The caller closes it."""
         ...
 
     async def close_sandbox(self, pod: str) -> None:
-        """Kills the pod's containers and frees everything of it; returns when nothing is left."""
+        """Kills the pod's containers and frees its sandbox; returns when nothing is left."""
         ...
 
     async def start(self, spec: ContainerSpec) -> RunningContainer:
@@ -342,18 +353,19 @@ class Runtime(Protocol):
         ...
 
     async def signal(self, container: str, number: int) -> None:
-        """Sends the main process its stop signal. Does nothing if that has ended.
+        """Sends the main process its stop signal. Does nothing if that process has ended.
 
-        A program without a handler ends of it, also as PID 1, once no other process needs the grace period.
+        A program without a handler is terminated by the signal even if it is PID 1, as soon as no other
+        process of the container needs the grace period.
         """
         ...
 
     async def kill(self, container: str) -> None:
-        """Kills all processes; the exit follows on `exits`."""
+        """Kills all processes of a container. `exits` then reports its exit."""
         ...
 
     def exits(self) -> AsyncIterator[Exit]:
-        """Every container's end, once. Raises: RuntimeLost when the spawner ends."""
+        """Yields the exit of each container, once. Raises: RuntimeLost when the spawner ends."""
         ...
 
     async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> CommandResult:
@@ -365,66 +377,71 @@ class Runtime(Protocol):
         ...
 
     async def hang_up(self, command: str) -> None:
-        """Tells a command that its caller has gone, and kills it if it stays. May come after its end."""
+        """Sends SIGHUP to a command whose client has left, and later SIGKILL. The command may have ended."""
         ...
 
     async def attach(self, container: str) -> int:
-        """A descriptor that writes to a container's stdin or terminal, the caller's to close; -1 without one.
+        """Returns a file descriptor that writes to a container's stdin or terminal, or -1 if it has neither.
 
-        After this call, the start of a line is logged without waiting for its end, so that prompts appear.
+        The caller closes it. From now on, the start of a line is logged without waiting for its end, so that
+        prompts appear.
         """
         ...
 
     async def close_stdin(self, container: str) -> None:
-        """The container reads the end of its stdin."""
+        """Closes a container's stdin, so that it reads end of file."""
         ...
 
     async def set_limits(self, name: str, limits: Limits) -> None:
-        """Changes the limits of a running container or a pod. EBUSY: it uses more memory than that."""
+        """Changes the limits of a running container, of a pod, or with the name "" of all pods together.
+
+        Fails with EBUSY if more memory is in use than the new limit.
+        """
         ...
 
     async def stats(self, pod: str = "") -> Mapping[str, Usage]:
-        """Usage by container, and with control groups by pod. pod: "" for all."""
+        """Returns the usage by container, and with cgroups also by pod. The pod "" stands for all pods."""
         ...
 
     async def cgroup_folders(self) -> Mapping[str, str]:
-        """The directory of the node's control group by controller. Version 2 has one, under ""."""
+        """Returns the directory of the node's cgroup by controller. cgroup v2 has one, under ""."""
         ...
 
     async def process_id(self) -> int:
-        """The pid of the spawner; 0 for one of 0.5.0 that could not be upgraded."""
+        """Returns the pid of the spawner; 0 for a spawner of 0.5.0 that could not be upgraded."""
         ...
 
-    def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
-        """Keeps a pod's checkpoint for the next agent; also without a sandbox.
+    def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
+        """Stores a pod's checkpoint for the next agent. The pod need not have a sandbox.
 
-        The runtime has it before it carries out any later request.
-        settled: containers whose exits are in the checkpoint. `recover` does not return these.
+        The runtime stores it before it carries out any later request. `recorded_exits` names the containers
+        whose exits the checkpoint includes; `recover` no longer returns those exits.
         """
         ...
 
     async def delete_checkpoint(self, pod: str) -> None:
-        """Forgets a pod that is gone."""
+        """Deletes the checkpoint of a pod that is gone."""
         ...
 
     async def recover(self) -> Recovered:
-        """Takes over what an earlier agent has left."""
+        """Returns the state of an earlier agent, and detects what the node supports. Call it first."""
         ...
 
     async def pids(self, pods: set[str]) -> list[int]:
-        """The main process of each running container of some pods."""
+        """Returns the pid of the main process of each running container of these pods."""
         ...
 
     async def set_lease(self, until_ns: int) -> None:
-        """When leased pods are killed, with or without an agent. Units: CLOCK_BOOTTIME."""
+        """Sets when leased pods are killed, by CLOCK_BOOTTIME. That also happens while no agent runs."""
         ...
 
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
-        """Has the spawner make this call if the agent ends while containers run.
+        """Sets the gRPC call by which the spawner informs a master if the agent dies while containers run.
 
-        hold_s: how long the call is held open. False: a spawner of version 0.3.0 cannot do that.
-        tls: see DeathNotice.
+        `call` is the request as bytes of HTTP/2, and is held open for `hold_s`. `tls` has the server's name,
+        and the files of the CA bundle, the certificate and the key. Returns False if the spawner is of
+        version 0.3.0, which cannot hold a call open.
         """
         ...

@@ -1,4 +1,9 @@
-"""Starts the node's spawner, finds a living one, and clears away what a dead one left."""
+"""Starts the node's spawner, connects to a running one, and kills the processes that a dead one has left.
+
+The spawner is the process that runs the node's containers, and it outlives the agent. Every process of these
+containers carries the node's tag, a random number by which it can be found later (see `process_tags`).
+`LocalRuntime.open` uses this module when the agent starts.
+"""
 
 import contextlib
 import glob
@@ -17,35 +22,46 @@ from orchestra_agent.runtime import spawner
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner import process_tags
 
+# The spawner's `python -c` program. Its first argument is the directory that contains `orchestra_agent`.
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
-# Where the documentation has masters keep their data.
+# Directories that are hidden from containers. The first is where the documentation has masters keep their
+# data.
 _MASTERS_DATA = Path("/var/lib/orchestra")
-# Join strings, and the passwords of registries.
+# It has the credentials for joining the cluster, and the passwords of registries.
 _CONFIGURATION = Path("/etc/orchestra")
-# The logs of all pods, which only a hostPath is to show.
+# It has the logs of all pods, which a container should only see through a hostPath volume.
 _POD_LOGS = Path("/var/log/pods")
 _SPAWNER = Path(spawner.__file__).parent
-# A killed process ends when it gets a processor, which takes a while on a busy machine.
+# A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
-# Descriptors that a new spawner keeps open for as long as it lives.
+# File descriptors that a new spawner inherits and keeps open. A rootless agent puts its connection to the
+# process that holds its namespaces here, so that this process lives as long as the spawner.
 HELD_BY_SPAWNER: list[int] = []
 
 
 def spawner_program() -> list[str]:
-    """The command line of this version's spawner. The last argument is a checksum of its code."""
-    build = 0
-    # pathlib would take three times as long, in each start of an agent.
-    for name in sorted(os.listdir(_SPAWNER)):
-        if name.endswith(".py"):
-            with open(f"{_SPAWNER}/{name}", "rb", buffering=0) as file:
-                build = zlib.crc32(file.readall(), build)
+    """Returns the command line of this version's spawner. The last argument is a checksum of its code."""
     root = str(_SPAWNER.parents[2])
+    build = _source_checksum(str(_SPAWNER), 0)
     return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{build:08x}"]
+
+
+def _source_checksum(package: str, checksum: int) -> int:
+    """Continues a CRC-32 with the source files in a package's directory and in its subpackages."""
+    # pathlib would take three times as long, in each start of an agent.
+    for name in sorted(os.listdir(package)):
+        path = f"{package}/{name}"
+        if name.endswith(".py"):
+            with open(path, "rb", buffering=0) as file:
+                checksum = zlib.crc32(file.readall(), checksum)
+        elif name != "__pycache__" and os.path.isdir(path):
+            checksum = _source_checksum(path, checksum)
+    return checksum
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +77,7 @@ class SpawnerFiles:
 
     @property
     def tag(self) -> Path:
-        """The node's tag (see process_tags)."""
+        """The file with the node's tag."""
         return self.directory / "spawner.tag"
 
     @property
@@ -70,10 +86,10 @@ class SpawnerFiles:
         return self.directory / "spawner.tag.copy"
 
     def node_tag(self) -> int:
-        """The node's random number, made at the first start.
+        """Returns the node's tag, which is created at the first start. Repairs the files that store it.
 
-        Without it a dead spawner's processes cannot be found, and masters take the agent for another
-        machine's. So there are two files, and one of them may be damaged.
+        Without the tag, a dead spawner's processes cannot be found, and masters mistake the agent for that of
+        another machine. So there are two files, and the tag survives damage to either.
         """
         plain = _read_words(self.tag)
         checked = _read_words(self.tag_copy)
@@ -83,8 +99,8 @@ class SpawnerFiles:
             tag = plain[0]
         else:
             tag = str(process_tags.new_node_tag())
-        for path, found, wanted in ((self.tag, plain, [tag]), (self.tag_copy, checked, _with_checksum(tag))):
-            if found != wanted:
+        for path, stored, wanted in ((self.tag, plain, [tag]), (self.tag_copy, checked, _with_checksum(tag))):
+            if stored != wanted:
                 partial = self.tag.with_suffix(".partial")
                 partial.write_text(" ".join(wanted))
                 partial.replace(path)
@@ -92,7 +108,7 @@ class SpawnerFiles:
 
     @contextlib.contextmanager
     def short_socket_path(self) -> Iterator[str]:
-        """The socket's path through /proc: unix(7) allows 107 bytes."""
+        """Yields a short path to the socket, through /proc, because unix(7) allows only 107 bytes."""
         fd = os.open(self.directory, os.O_PATH | os.O_DIRECTORY)
         try:
             yield f"/proc/self/fd/{fd}/{self.socket_path.name}"
@@ -100,7 +116,7 @@ class SpawnerFiles:
             os.close(fd)
 
     def connect(self) -> socket.socket | None:
-        """A connection to a living spawner, None if there is none."""
+        """Returns a connection to the running spawner, or None if there is none."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             with self.short_socket_path() as path:
@@ -126,51 +142,53 @@ def _with_checksum(tag: str) -> list[str]:
 def clear_leftovers(data_dir: Path) -> int:
     """Kills every process that a dead spawner of this data directory left, and returns their number.
 
-    Also kills a living spawner whose socket was removed, because no agent can reach it.
-    Bound: 10 s; a process that waits for a broken disk cannot be killed.
+    Also kills a running spawner whose socket was removed, because no agent can reach it. Gives up after 10 s,
+    because a process that waits for a broken disk cannot be killed.
     """
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return 0
-    # Only here does the agent need this large part of the spawner.
+    # Imported late, because the agent needs this large part of the spawner only here.
     from orchestra_agent.runtime.spawner import cgroups
 
     node_tag = files.node_tag()
     killed: set[int] = set()
-    give_up = time.monotonic() + _KILL_TIMEOUT_S
-    while time.monotonic() < give_up:
-        found = process_tags.leftovers(node_tag)
+    deadline = time.monotonic() + _KILL_TIMEOUT_S
+    while time.monotonic() < deadline:
+        leftovers = process_tags.leftovers(node_tag)
         spawners = process_tags.spawners(node_tag)
-        if not found and not spawners:
+        if not leftovers and not spawners:
             break
-        for pid in (*spawners, *found):
+        for pid in (*spawners, *leftovers):
             process_tags.kill(pid, node_tag)
-        killed.update(found)
+        killed.update(leftovers)
         time.sleep(_KILL_PAUSE_S)
     cgroups.clear(node_tag)
     return len(killed)
 
 
-def _other_data(directory: Path) -> list[str]:
-    """Data of Orchestra that containers must not see: of masters, with all Secrets, and of other agents."""
-    above = directory.parent
-    # Contexts, with their users' tokens.
+def _hidden_directories(directory: Path) -> list[str]:
+    """Returns Orchestra's other directories on this machine, which containers must not see.
+
+    These have the data of masters, including all Secrets, and of other agents. `directory` is this agent's.
+    """
+    parent = directory.parent
+    # The users' client configurations, with their tokens.
     homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
-    found = [_MASTERS_DATA, _CONFIGURATION, _POD_LOGS, *homes, *above.glob("orchestra-*")]
-    for sign in ("master.keys", "agent.lock"):
-        found += (Path(path).parent for path in glob.glob(f"{glob.escape(str(above))}/*/{sign}"))
-    if (above / "masters.json").exists():
-        # Of `orchestra up`.
-        found.append(above)
-    return [str(path) for path in found if os.path.isdir(path) and path != directory]
+    candidates = [_MASTERS_DATA, _CONFIGURATION, _POD_LOGS, *homes, *parent.glob("orchestra-*")]
+    for marker_file in ("master.keys", "agent.lock"):
+        candidates += (Path(path).parent for path in glob.glob(f"{glob.escape(str(parent))}/*/{marker_file}"))
+    if (parent / "masters.json").exists():
+        # The parent directory belongs to a local cluster that `orchestra up` has started.
+        candidates.append(parent)
+    return [str(path) for path in candidates if os.path.isdir(path) and path != directory]
 
 
 def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[int, socket.socket]:
-    """Starts a spawner; its pid and a connection to it. Raises: RuntimeFailure.
+    """Starts a spawner. Returns its pid (0 if it is not this process's child) and a connection to it.
 
-    runtime, linger_s: see LocalRuntime.open().
-
-    subprocess runs no Python between fork and exec, so the agent's threads do no harm.
+    `runtime` and `linger_s` are as for `LocalRuntime.open`. The agent's threads do no harm here, because
+    subprocess runs no Python between fork and exec. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()
@@ -179,17 +197,18 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
         listener.bind(path)
     files.socket_path.chmod(0o600)
     listener.listen(4)
-    # Before the spawner runs: without an agent and without pods it soon ends.
+    # Connect before the spawner runs, because it soon exits if it has neither an agent nor pods.
     connection = files.connect()
     if connection is None:
         listener.close()
         raise RuntimeFailure(f"cannot connect to the spawner's socket {files.socket_path}")
+    # The spawner writes "+" to this pipe when it is ready, or "!" and the reason why it cannot run.
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
     # Orchestra's own programs run from these directories, which stay visible even below /tmp.
     programs = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
-    arguments += [str(directory), *programs, *_other_data(directory)]
+    arguments += [str(directory), *programs, *_hidden_directories(directory)]
     try:
         with (files.directory / "spawner.log").open("ab") as output:
             process = subprocess.Popen(
@@ -218,5 +237,6 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
         connection.close()
         log_path = files.directory / "spawner.log"
         raise RuntimeFailure(answer.removeprefix("!") or f"the spawner did not start: see {log_path}")
-    # In a user namespace the spawner is a child of the process that was started, which has ended.
-    return 0 if os.waitpid(process.pid, os.WNOHANG)[0] else process.pid, connection
+    # In a user namespace, the process that was started has exited, and the spawner is its child.
+    has_exited = os.waitpid(process.pid, os.WNOHANG)[0] != 0
+    return (0 if has_exited else process.pid), connection

@@ -1,7 +1,14 @@
-"""The Runtime on this machine, through the node's spawner process.
+"""Implements `contract.Runtime`, the agent's container runtime, by requests to the node's spawner.
 
-With and without namespaces the code is the same: the spawner leaves out what the machine does not allow.
+The spawner is a separate process that is the parent of every container, and outlives the agent. An agent of
+another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,
+so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key.
+
+The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
+allow.
 """
+
+from __future__ import annotations
 
 import asyncio
 import contextlib
@@ -9,6 +16,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime import apparmor
@@ -17,6 +25,7 @@ from orchestra_agent.runtime.client import (
     REQUEST_TIMEOUT_S,
     RequestTimeout,
     SpawnerClient,
+    completed_state,
     exit_of,
 )
 from orchestra_agent.runtime.connection import SpawnerConnection
@@ -34,53 +43,70 @@ from orchestra_agent.runtime.contract import (
     RuntimeFailure,
     RuntimeLost,
     SandboxSpec,
+    Security,
     Usage,
     VolumeMount,
-    fields_of,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.descriptors import close_all
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
 
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner import protocol
+
 log = get_logger("agent.runtime")
 
 _START_TIMEOUT_S = REQUEST_TIMEOUT_S
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
+_LIST_DEFAULTS: protocol.ListReplyOptions = {
+    "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
+    "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
+    "lease_ns": 0,
+}  # fmt: skip
+_STATS_DEFAULTS: protocol.StatsReplyOptions = {"folders": {}, "pid": 0}
+_START_DEFAULTS: protocol.UserOptions = {"user": ()}
+_DEATH_NOTICE_DEFAULTS: protocol.DeathNoticeReplyOptions = {"stays": False}
 
 
 class LocalRuntime:
-    """Implements Runtime by requests to the spawner. It is also the node-port proxy's SocketProvider."""
+    """The Runtime of this machine. It also provides the node-port proxy with listening sockets."""
 
     def __init__(self, client: SpawnerClient) -> None:
         self._client = client
+        # `recover` sets the next six attributes from the spawner's reply.
         self._isolation = "host"
         self.stacks_layers = False
         self.lacks = Lacks()
         self._cgroups = ControlGroups()
-        self._confines = self._propagates = False
-        # Where the spawner finds the node's mounts as they are now. It takes root to enter their namespace.
-        self._agent = os.path.realpath("/proc/self") if is_host_root() else ""
-        # The spawner's root directory and mount namespace, if it has one of its own.
+        # Whether the spawner can hide the node's files from a pod under Pod Security.
+        self._can_confine = False
+        # Whether the spawner understands mount propagation and mount options.
+        self._can_propagate_mounts = False
+        # The agent's directory in /proc, through which the spawner sees the node's current mounts. Only root
+        # can enter the agent's mount namespace, so it is "" for other users.
+        self._agent_proc = os.path.realpath("/proc/self") if is_host_root() else ""
+        # Descriptors of the spawner's root directory and mount namespace; empty if it has none of its own.
         self._root_fds: list[int] = []
 
     @classmethod
-    async def open(cls, data_dir: Path, runtime: str = "auto", linger_s: float = -1.0) -> "LocalRuntime":
-        """Connects to the data directory's spawner. If none lives, kills a dead one's processes and
-        starts one.
+    async def open(cls, data_dir: Path, runtime: str = "auto", linger_s: float = -1.0) -> LocalRuntime:
+        """Connects to the spawner of this data directory, and upgrades it if its version differs.
 
-        runtime: `auto`, `host` or `namespaces`. linger_s: how long a spawner without an agent keeps its
-        containers; negative: without limit.
-        Raises: RuntimeFailure when the machine does not allow what is asked for.
+        If no spawner runs, kills the processes that a dead one has left, and starts a new one. `runtime` is
+        `namespaces`, `host` for plain processes, or `auto`. A spawner without an agent keeps its containers
+        for `linger_s`, or indefinitely if that is negative.
+
+        Raises: RuntimeFailure when the machine does not allow the requested runtime.
         """
         data_dir.mkdir(parents=True, exist_ok=True)
-        while (living := await cls.connect(data_dir)) is not None:
+        while (running := await cls.connect(data_dir)) is not None:
             try:
-                upgraded = await living._upgraded(data_dir)
+                upgraded = await running._upgrade(data_dir)
             except RuntimeLost as error:
-                # It was ending: its socket exists a moment longer.
+                # The spawner was exiting, and its socket exists until it has.
                 log.warning("the spawner has just ended", why=error)
-                await living.close(stop=False)
+                await running.close(stop=False)
                 continue
             if upgraded is None:
                 break
@@ -92,17 +118,18 @@ class LocalRuntime:
         return cls(SpawnerClient(SpawnerConnection(connection), child))
 
     @classmethod
-    async def connect(cls, data_dir: Path) -> "LocalRuntime | None":
-        """Connects to a living spawner of the data directory, None if there is none."""
+    async def connect(cls, data_dir: Path) -> LocalRuntime | None:
+        """Connects to the running spawner of the data directory. Returns None if there is none."""
         if not data_dir.is_dir():
             return None
         connection = SpawnerFiles(data_dir).connect()
         return None if connection is None else cls(SpawnerClient(SpawnerConnection(connection)))
 
-    async def _upgraded(self, data_dir: Path) -> "LocalRuntime | None":
-        """The spawner with this agent's version of the code. Containers run on.
+    async def _upgrade(self, data_dir: Path) -> LocalRuntime | None:
+        """Upgrades the spawner to this agent's version, and returns the runtime to use.
 
-        None: it is older than 0.3.0 and cannot be upgraded, so it was ended with its containers.
+        Returns None if the spawner was older than 0.3.0. It cannot be upgraded, and is ended with its
+        containers.
         """
         program = await asyncio.to_thread(spawner_program)
         try:
@@ -118,7 +145,7 @@ class LocalRuntime:
         try:
             await self._client.call("renew", program=program)
         except RuntimeLost:
-            # The connection ends with the older code.
+            # This is success: the connection closes when the spawner executes the new code.
             await self.close(stop=False)
         except RuntimeFailure as error:
             log.warning("the spawner could not be upgraded and keeps its older code", why=error)
@@ -130,7 +157,7 @@ class LocalRuntime:
         return upgraded
 
     async def close(self, *, stop: bool) -> None:
-        """Ends the connection. stop: ends every container and the spawner first."""
+        """Closes the connection. With `stop`, first ends every container and the spawner."""
         await self._client.close(stop=stop)
         close_all(self._root_fds)
         self._root_fds = []
@@ -169,8 +196,8 @@ class LocalRuntime:
             pod=spec.pod,
             hostname=spec.hostname,
             share_pids=spec.share_pids,
-            tmpfs=[list(item) for item in spec.memory_volumes],
-            limits=spec.limits.as_dict(),
+            tmpfs=spec.memory_volumes,
+            limits=_limit_values(spec.limits),
             leased=spec.leased,
             files=dict(spec.files),
             host_names=spec.host_names,
@@ -182,19 +209,18 @@ class LocalRuntime:
         )
 
     async def network_namespace(self, pod: str) -> int:
-        namespace: int = (await self._client.call("network", pod=pod))["given"][0]
-        return namespace
+        return (await self._client.call("network", pod=pod))["given"][0]
 
     async def open_pod_file(self, pod: str, path: str) -> int | None:
-        """A descriptor to change one of SandboxSpec.files; None if there is none. Raises: RuntimeFailure."""
-        given: list[int] = (await self._client.call("file", pod=pod, path=path)).get("given", [])
-        return given[0] if given else None
+        """Returns a descriptor to rewrite one of SandboxSpec.files, or None. Raises: RuntimeFailure."""
+        fds = (await self._client.call("file", pod=pod, path=path))["given"]
+        return fds[0] if fds else None
 
     async def close_sandbox(self, pod: str) -> None:
         await self._client.call("close", timeout_s=CLOSE_TIMEOUT_S, pod=pod)
 
     async def start(self, spec: ContainerSpec) -> RunningContainer:
-        if spec.security is not None and spec.security.confined and not self._confines:
+        if spec.security is not None and spec.security.confined and not self._can_confine:
             raise RuntimeFailure(
                 "this node cannot keep its files from a pod under Pod Security: its spawner has no "
                 "namespaces, or could not be upgraded"
@@ -212,30 +238,31 @@ class LocalRuntime:
                 log_bytes_max=spec.log_bytes_max,
                 log_files_max=spec.log_files_max,
                 scratch=spec.scratch,
-                limits=spec.limits.as_dict(),
+                limits=_limit_values(spec.limits),
                 oom_score=spec.oom_score,
                 stdin=spec.stdin,
                 tty=spec.tty,
-                mounts=[self._row_of(mount) for mount in spec.mounts],
-                agent=self._agent,
+                mounts=[self._mount_row(mount) for mount in spec.mounts],
+                agent=self._agent_proc,
                 beside=spec.target,
                 base=spec.root.base,
                 layers=spec.root.layers,
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
-                security=fields_of(spec.security) if spec.security is not None else None,
+                security=_security_settings(spec.security) if spec.security is not None else None,
             )
         except RequestTimeout:
             # The container may still start, and this agent would not know of it.
             self._client.post("kill", container=spec.container)
             raise
-        return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply.get("user", ())))
+        reply = {**_START_DEFAULTS, **reply}
+        return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
 
-    def _row_of(self, mount: VolumeMount) -> list[object]:
-        """A mount in a request. A spawner that could not be upgraded knows only the first fields."""
-        row: list[object] = [mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host]
-        if self._propagates:
-            return [*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options]
+    def _mount_row(self, mount: VolumeMount) -> protocol.MountRow:
+        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields."""
+        row = (mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host)
+        if self._can_propagate_mounts:
+            return (*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options)
         if mount.is_bidirectional or mount.options:
             raise RuntimeFailure(
                 f"this node cannot mount {mount.target} that way: its spawner could not be upgraded"
@@ -252,18 +279,22 @@ class LocalRuntime:
         return self._client.exits()
 
     async def set_limits(self, name: str, limits: Limits) -> None:
-        await self._client.call("limit", name=name, limits=limits.as_dict())
+        await self._client.call("limit", name=name, limits=_limit_values(limits))
 
     async def stats(self, pod: str = "") -> Mapping[str, Usage]:
         reply = await self._client.call("stats", pod=pod)
-        return {name: Usage(*found) for name, found in reply["usage"].items()}
+        return {name: Usage(*values) for name, values in reply["usage"].items()}
 
     async def cgroup_folders(self) -> Mapping[str, str]:
-        # No pod has this name, so that nothing is measured.
-        return dict((await self._client.call("stats", pod="-")).get("folders", {}))
+        return dict((await self._spawner_details())["folders"])
 
     async def process_id(self) -> int:
-        return int((await self._client.call("stats", pod="-")).get("pid", 0))
+        return (await self._spawner_details())["pid"]
+
+    async def _spawner_details(self) -> protocol.StatsReply:
+        # No pod has the name "-", so nothing is measured.
+        reply = await self._client.call("stats", pod="-")
+        return {**_STATS_DEFAULTS, **reply}
 
     # -- commands and streams --------------------------------------------------------------------
 
@@ -279,69 +310,76 @@ class LocalRuntime:
 
     async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> Command:
         reply = await self._client.call(
-            "execute", container=container, argv=list(argv), streams=fields_of(streams)
+            "execute",
+            container=container,
+            argv=list(argv),
+            streams={
+                "stdin": streams.stdin,
+                "tty": streams.tty,
+                "rows": streams.rows,
+                "columns": streams.columns,
+            },
         )
-        made: Command = reply["made"]
-        return made
+        return reply["handle"]
 
     async def hang_up(self, command: str) -> None:
         await self._client.call("hang_up", command=command)
 
     async def attach(self, container: str) -> int:
-        reply = await self._client.call("attach", container=container)
-        return next(iter(reply.get("given", ())), -1)
+        fds = (await self._client.call("attach", container=container))["given"]
+        return fds[0] if fds else -1
 
     async def close_stdin(self, container: str) -> None:
         await self._client.call("end_input", container=container)
 
-    # -- what outlives the agent -----------------------------------------------------------------
+    # -- state and sockets that outlive the agent ------------------------------------------------
 
-    def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
-        self._client.post("remember", pod=pod, blob=checkpoint, settled=list(settled))
+    def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
+        self._client.post("remember", pod=pod, blob=checkpoint, settled=list(recorded_exits))
 
     async def delete_checkpoint(self, pod: str) -> None:
         await self._client.call("forget", pod=pod)
 
     async def recover(self) -> Recovered:
-        reply = await self._client.call("list", agent=self._agent, try_users=True)
-        self._propagates = reply.get("propagates", False)
+        reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
+        reply = {**_LIST_DEFAULTS, **reply}
+        self._can_propagate_mounts = reply["propagates"]
         self._isolation = "namespaces" if reply["isolated"] else "host"
-        self._confines = reply.get("confines", False)
-        self.stacks_layers = reply.get("stacks_layers", False)
-        no_apparmor = await asyncio.to_thread(apparmor.load_default)
-        self.lacks = Lacks(
-            apparmor=no_apparmor or ("" if reply.get("apparmor") else _OLD_SPAWNER),
-            user_namespaces=reply.get("why_no_users", _OLD_SPAWNER),
-        )
-        if reply.get("read_only"):
+        self._can_confine = reply["confines"]
+        self.stacks_layers = reply["stacks_layers"]
+        why_no_apparmor = await asyncio.to_thread(apparmor.load_default)
+        if not why_no_apparmor and not reply["apparmor"]:
+            why_no_apparmor = _OLD_SPAWNER
+        self.lacks = Lacks(apparmor=why_no_apparmor, user_namespaces=reply["why_no_users"])
+        if reply["read_only"]:
             log.warning(
                 "no overlayfs: containers without an image can only write to volumes, /tmp and /run",
                 why=reply["read_only"],
             )
-        version = reply.get("groups", 0)
-        # A spawner that could not be upgraded may leave out these fields.
-        missing = reply.get("groups_lacking", () if version else ("memory", "cpu", "pids"))
-        self._cgroups = ControlGroups(version, reply.get("groups_missing", "not asked for"), tuple(missing))
+        missing_controllers = reply["groups_lacking"]
+        if missing_controllers is None:
+            # An older spawner does not report them.
+            missing_controllers = () if reply["groups"] else ("memory", "cpu", "pids")
+        self._cgroups = ControlGroups(reply["groups"], reply["groups_missing"], tuple(missing_controllers))
         close_all(self._root_fds)
         self._root_fds = reply["given"]
         running: dict[str, RunningContainer] = {}
         exits: list[Exit] = []
-        for found in reply["containers"]:
-            if found["ended"]:
-                exits.append(exit_of(found))
+        for state in map(completed_state, reply["containers"]):
+            if state["ended"]:
+                exits.append(exit_of(state))
             else:
-                signalled = found.get("signalled", False)
-                running[found["container"]] = RunningContainer(
-                    found["pid"], found["started_ns"], signalled, tuple(found.get("user", ()))
+                running[state["container"]] = RunningContainer(
+                    state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
         pods = frozenset(reply["pods"])
-        return Recovered(reply["records"], pods, running, tuple(exits), reply.get("lease_ns", 0))
+        return Recovered(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
 
     async def pids(self, pods: set[str]) -> list[int]:
-        reply = await self._client.call("list")
+        reply = await self._client.call("list", agent="", try_users=False)
         close_all(reply["given"])
-        running = (found for found in reply["containers"] if not found["ended"])
-        return [found["pid"] for found in running if found["container"].partition("/")[0] in pods]
+        running = (state for state in reply["containers"] if not state["ended"])
+        return [state["pid"] for state in running if state["container"].partition("/")[0] in pods]
 
     async def set_lease(self, until_ns: int) -> None:
         await self._client.call("lease", until_ns=until_ns)
@@ -352,7 +390,8 @@ class LocalRuntime:
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )
-        return bool(reply.get("stays"))
+        reply = {**_DEATH_NOTICE_DEFAULTS, **reply}
+        return reply["stays"]
 
     async def listen(self, host: str, port: int) -> socket.socket:
         """Returns a listening socket that the spawner holds too, so that it outlives the agent."""
@@ -368,7 +407,7 @@ class LocalRuntime:
         return socket.socket(fileno=reply["given"][0])
 
     async def dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
-        """A UDP and a listening TCP socket at an address, the same for every agent. Raises: OSError."""
+        """Returns the DNS server's UDP and TCP sockets, which outlive the agent. Raises: OSError."""
         try:
             udp, tcp = (await self._client.call("dns", host=host))["given"]
         except RuntimeFailure as error:
@@ -376,6 +415,39 @@ class LocalRuntime:
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Has the spawner close its listening sockets, except the ones at `places`."""
+        """Makes the spawner close its sockets from `listen`, except those at these hosts and ports."""
         with contextlib.suppress(RuntimeFailure):
-            await self._client.call("keep_listening", places=[list(place) for place in places])
+            await self._client.call("keep_listening", places=list(places))
+
+
+def _limit_values(limits: Limits) -> protocol.LimitValues:
+    return {
+        "cpu_request": limits.cpu_request,
+        "cpu_limit": limits.cpu_limit,
+        "memory": limits.memory,
+        "pids": limits.pids,
+    }
+
+
+def _security_settings(security: Security) -> protocol.SecuritySettings:
+    return {
+        "user": security.user,
+        "group": security.group,
+        "groups": security.groups,
+        "named_groups": security.named_groups,
+        "capabilities": security.capabilities,
+        "privileged": security.privileged,
+        "new_privileges": security.new_privileges,
+        "read_only": security.read_only,
+        "unmasked": security.unmasked,
+        "seccomp": security.seccomp,
+        "devices": security.devices,
+        "image_user": security.image_user,
+        "confined": security.confined,
+        "keeps_groups": security.keeps_groups,
+        "of_image": security.of_image,
+        "apparmor": security.apparmor,
+        "hides_accounts": security.hides_accounts,
+        "is_ambient": security.is_ambient,
+        "is_batch": security.is_batch,
+    }

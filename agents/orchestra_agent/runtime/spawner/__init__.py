@@ -1,22 +1,32 @@
-"""The spawner: one small process a node, the parent of every container, like containerd's shim.
+"""The spawner: one small process on each node that is the parent of every container, like containerd's shim.
 
 It forks containers, sets up their namespaces and mounts, writes their output to log files, reaps them and
-kills whole process trees. It outlives the agent, and keeps each exit until an agent has read it.
+kills whole process trees. It outlives the agent, and keeps each exit until an agent has recorded it. It knows
+nothing of restart policies, probes or masters.
 
-Why it is a process of its own: the agent has threads, and after fork a process with threads must not
-run Python. The spawner has one thread and imports the standard library alone; it runs with `-I -S`, so
-anything else fails at once. It knows no restart policies, no probes and no master.
-
-Where to start reading:
-
-    main         the entry point
-    daemon       the event loop, and the agent's requests
-    forker       makes sandboxes, starts containers and commands
-    child        runs in the forked process, up to exec
-    supervisor   output, exits and kills
-
-An agent of another version replaces the spawner's code without ending containers: see `reexec` and `state`.
-
-The kernel copies the spawner's page tables at each fork, so its size is part of each container's start. That
-is why `typing` and `dataclasses` are not imported.
+It is a separate process because the agent has threads, and a process with threads must not run Python after
+fork. The spawner has one thread and imports only the standard library; it runs with `-I -S`, so any other
+import fails at once. Start reading at `protocol`, then `server.daemon`, `containers.forker` and
+`containers.child`.
 """
+
+# The packages, each of which imports only those below it:
+#
+#     server          the event loop, the agent's requests, and the supervision of running containers
+#     containers      sandboxes, and the start of containers and commands
+#     filesystem      root file systems and volume mounts
+#     isolation       namespaces, users, capabilities and seccomp
+#     control_groups  cgroups: limits, usage and device access
+#     linux           system calls and /proc, also for the rest of the agent
+#
+# Upgrades. An agent of another version replaces the spawner's code without ending containers: see
+# `server.reexec` and `state`. Processes of an older version also load these functions from the new files, by
+# module path and without the import hook of `orchestra.moved`. They must keep their paths and signatures:
+#
+#     main.main, own_program.protect_at_start   when an older agent starts a spawner
+#     guard.sweep                               when an older spawner has died
+#     seccomp_profiles.compiled                 which an older spawner imports at its first use
+#
+# Size. The kernel copies the spawner's page tables at each fork, so its size slows each container's start.
+# That is why it imports neither `typing` nor `dataclasses`. Docstrings stay in its memory and comments do
+# not, so details belong in comments.

@@ -1,16 +1,16 @@
-"""Confines a container's program by an AppArmor profile. Source: aa_change_onexec(2)."""
+"""Confines a container's program with an AppArmor profile. Source: aa_change_onexec(2)."""
 
 import errno
 import os
 
-# Since Linux 5.8 each security module has a folder of its own.
+# Since Linux 5.8, each security module has a directory of its own. Older kernels have only the second file.
 _FILES = ("/proc/self/attr/apparmor/exec", "/proc/self/attr/exec")
 
 
 def confine_next_program(profile: str) -> None:
-    """The kernel applies the profile at this process's next exec.
+    """Makes the kernel apply the profile at this process's next exec. Raises: OSError.
 
-    Call it before the root changes: a container could cover these files. Raises: OSError.
+    Call it before the root changes, because a container could mount something over the files in /proc.
     """
     fd = os.open(next(filter(os.path.exists, _FILES), _FILES[0]), os.O_WRONLY | os.O_CLOEXEC)
     try:

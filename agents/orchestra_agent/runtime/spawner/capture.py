@@ -1,8 +1,8 @@
 """Writes containers' output to log files, in the CRI's format.
 
 A record is `2026-01-02T03:04:05.678901234Z stdout F text`, with `P` instead of `F` when the line continues in
-the next record. The spawner reads pipes itself, so a container never waits for the agent. All lines of one
-read get the same time: then one `bytes.replace` stamps a megabyte.
+the next record. The spawner, which is the parent of all containers, reads their pipes itself, so a container
+never waits for the agent. All lines of one read get the same time, so one `bytes.replace` stamps them all.
 """
 
 from __future__ import annotations
@@ -16,29 +16,34 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
 
-_CHUNK = 1 << 16
+# The most bytes that one read takes from a pipe.
+_READ_BYTES = 1 << 16
+# An unfinished line of this many bytes is written as a partial record.
 _LINE_MAX = 1 << 14
-# Reads of one pipe before other pipes get their turn.
-_READS_PER_TURN = 8
+# How often one pipe is read before the event loop serves other pipes.
+_READS_PER_EVENT = 8
 
 
-class LogFile(Serializable):
+class RotatingLogFile(Serializable):
     """An append-only file that is rotated by size: n.log, n.log.1 … n.log.<files_max - 1>, the oldest last.
 
-    Other programs may truncate, rename or remove it, as logrotate does: the next record goes to a file of its
-    name.
+    Other programs may truncate, rename or remove it, as logrotate does. The next record then goes to a new
+    file at the same path.
     """
 
+    # The names in the state that is handed over at an upgrade of the spawner.
+    STATE_NAME = "LogFile"
     STATE_FIELDS: ClassVar = {"_files_max": "_kept", "lost_bytes": "lost"}
 
     def __init__(self, path: str, bytes_max: int, files_max: int) -> None:
         self._path = path
         self._bytes_max = bytes_max
         self._files_max = files_max
+        # The current file's size, descriptor (-1 while it is closed) and inode.
         self._size = 0
         self._fd = -1
         self._inode = 0
-        # Bytes that found no room on the disk, and are not reported in the log yet.
+        # Bytes that were dropped because the disk was full, and are not yet reported in the log.
         self.lost_bytes = 0
         if path:
             self._open()
@@ -55,28 +60,28 @@ class LogFile(Serializable):
             # The directory was removed too.
             os.makedirs(os.path.dirname(self._path), exist_ok=True)
             self._fd = os.open(self._path, flags, 0o640)
-        found = os.fstat(self._fd)
-        self._size = found.st_size
-        self._inode = found.st_ino
+        status = os.fstat(self._fd)
+        self._size = status.st_size
+        self._inode = status.st_ino
 
     def _reopen_if_replaced(self) -> None:
-        """Notices that another program truncated, renamed or removed the file. Raises: OSError."""
+        """Reopens the file if another program has truncated, renamed or removed it. Raises: OSError."""
         if self._fd >= 0:
             try:
-                found = os.stat(self._path)
+                status = os.stat(self._path)
             except FileNotFoundError:
                 self.close()
             else:
-                self._size = found.st_size
-                if found.st_ino != self._inode:
+                self._size = status.st_size
+                if status.st_ino != self._inode:
                     self.close()
         if self._fd < 0:
             self._open()
 
     def write(self, data: bytes) -> None:
-        """Appends whole records. On a full disk they are lost, and the container runs on.
+        """Appends whole records. On a full disk they are dropped, and the container keeps running.
 
-        A record tells how many bytes are missing, as soon as there is room for it.
+        As soon as there is room again, a record reports how many bytes are missing.
         """
         try:
             self._reopen_if_replaced()
@@ -95,8 +100,10 @@ class LogFile(Serializable):
             fits = data
             room = self._bytes_max - self._size
             if len(data) > room:
-                # A record that is larger than a whole file still stays in one piece.
-                end = data.rfind(b"\n", 0, max(0, room)) + 1 or (0 if self._size else data.find(b"\n") + 1)
+                end = data.rfind(b"\n", 0, max(0, room)) + 1
+                if not end and not self._size:
+                    # A record that is larger than a whole file still stays in one piece.
+                    end = data.find(b"\n") + 1
                 fits = data[:end]
             data = data[len(fits) :]
             before = self._size
@@ -113,18 +120,18 @@ class LogFile(Serializable):
         """Appends records to the file. After an OSError the file still ends with a whole record."""
         if self._fd < 0:
             self._open()
-        done = 0
+        written = 0
         try:
-            while done < len(data):
-                done += os.write(self._fd, data[done:])
+            while written < len(data):
+                written += os.write(self._fd, data[written:])
         except OSError:
-            partial = done - (data.rfind(b"\n", 0, done) + 1)
+            partial = written - (data.rfind(b"\n", 0, written) + 1)
             if partial:
-                os.ftruncate(self._fd, self._size + done - partial)
-            done -= partial
+                os.ftruncate(self._fd, self._size + written - partial)
+            written -= partial
             raise
         finally:
-            self._size += done
+            self._size += written
 
     def _rotate(self) -> None:
         os.close(self._fd)
@@ -145,35 +152,36 @@ class LogFile(Serializable):
 
 
 def stamp(wall_ns: int) -> bytes:
-    """RFC 3339 with nanoseconds, UTC."""
+    """Formats nanoseconds since the epoch as RFC 3339 in UTC."""
     seconds, nanos = divmod(wall_ns, 1_000_000_000)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)).encode() + b".%09dZ" % nanos
 
 
 class Capture(Serializable):
-    """Copies one pipe or terminal of a container into its log file.
-
-    partial_lines: whether the start of a line is written before its end has come, for an attached terminal.
-    """
+    """Copies one pipe or terminal of a container into its log file."""
 
     STATE_FIELDS: ClassVar = {"_partial_lines": "_prompt", "_unwritten": "_rest"}
 
-    def __init__(self, fd: int, stream: bytes, log: LogFile, *, partial_lines: bool = False) -> None:
+    def __init__(self, fd: int, stream: bytes, log: RotatingLogFile, *, partial_lines: bool = False) -> None:
         self.fd = fd
+        # Whether the start of a line is written before its end has come, so that an attached user sees
+        # prompts.
         self._partial_lines = partial_lines
+        # b"stdout" or b"stderr".
         self._stream = stream
         self._log = log
+        # The start of a line whose end has not come yet.
         self._unwritten = b""
 
     @classmethod
     def empty(cls) -> Self:
-        return cls(-1, b"", LogFile.empty())
+        return cls(-1, b"", RotatingLogFile.empty())
 
     def read(self) -> bool:
-        """Copies what the pipe has now. False at its end: the last writer has closed it."""
-        for _ in range(_READS_PER_TURN):
+        """Copies what the pipe has now. Returns False once the last writer has closed it."""
+        for _ in range(_READS_PER_EVENT):
             try:
-                chunk = os.read(self.fd, _CHUNK)
+                chunk = os.read(self.fd, _READ_BYTES)
             except BlockingIOError:
                 return True
             except OSError:
@@ -182,7 +190,8 @@ class Capture(Serializable):
             if not chunk:
                 return False
             self._write(chunk)
-            if len(chunk) < _CHUNK >> 4:
+            # After so short a read the pipe is most likely empty, so another read is not worth its cost.
+            if len(chunk) < _READ_BYTES >> 4:
                 return True
         return True
 
@@ -190,7 +199,7 @@ class Capture(Serializable):
         """Copies everything that is left, without waiting for processes that still have the pipe open."""
         while True:
             try:
-                chunk = os.read(self.fd, _CHUNK)
+                chunk = os.read(self.fd, _READ_BYTES)
             except OSError:
                 return
             if not chunk:
@@ -217,7 +226,7 @@ class Capture(Serializable):
             self._log.write(b"".join(records))
 
     def write_partial_lines(self) -> None:
-        """From now on writes the start of a line at once: somebody has attached."""
+        """Writes the start of a line at once from now on, because a user has attached."""
         self._partial_lines = True
         self._flush()
 

@@ -1,4 +1,4 @@
-"""Forks a process straight into a control group of version 2."""
+"""Forks a container's process directly into a cgroup v2, which is much faster than moving it there later."""
 
 import ctypes
 import os
@@ -12,16 +12,16 @@ _CLONE_INTO_CGROUP = 1 << 33
 
 
 def fork_into(group: str) -> int:
-    """os.fork with the child in a group of version 2: clone3(2), CLONE_INTO_CGROUP.
+    """Like os.fork, but the child starts in this cgroup directory. Source: clone3(2), CLONE_INTO_CGROUP.
 
-    Raises: OSError where the kernel is older than 5.7, or refuses.
+    Raises: OSError if the kernel is older than 5.7, or refuses.
     """
     fd = os.open(group, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        # struct clone_args: flags first, the exit signal fifth, the group last.
+        # struct clone_args: the flags come first, the exit signal fifth, and the cgroup last.
         words = (_CLONE_INTO_CGROUP, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, 0, 0, fd)
         arguments = b"".join(int(word).to_bytes(8, sys.byteorder) for word in words)
-        # PyDLL keeps the interpreter's lock, as CDLL does not: the child could never take it again.
+        # PyDLL holds the GIL during the call. CDLL would release it, and the child could never take it again.
         pid: int = ctypes.PyDLL(None, use_errno=True).syscall(_SYS_CLONE3, arguments, len(arguments))
         if pid < 0:
             raise OSError(ctypes.get_errno(), "clone3")
@@ -31,10 +31,8 @@ def fork_into(group: str) -> int:
 
 
 def can_fork_into(group: str) -> bool:
-    """Tries fork_into: some kernels kill a process that starts beside a killed group.
-
-    It tries a child of the group, because a group whose children have controllers cannot have processes.
-    """
+    """Tests whether `fork_into` works: some kernels kill a process that starts beside a killed cgroup."""
+    # The test uses a child cgroup, because a cgroup whose children have controllers cannot have processes.
     trial = f"{group}/trial"
     try:
         cgroupfs.make(trial)
@@ -45,4 +43,4 @@ def can_fork_into(group: str) -> bool:
     except OSError:
         return False
     finally:
-        cgroupfs.remove(trial, cgroupfs.REMOVE_S)
+        cgroupfs.remove(trial, cgroupfs.REMOVE_TIMEOUT_S)

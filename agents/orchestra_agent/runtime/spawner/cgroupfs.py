@@ -1,4 +1,6 @@
-"""The files of control groups: finds mounted hierarchies, makes and removes groups, reads and writes values.
+"""Accesses the cgroup file system: finds mounted hierarchies, creates and removes cgroups, reads and writes.
+
+A `group` is the directory of a cgroup. A `proc` is a process's directory in /proc, such as "/proc/self".
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}; systemd's page about delegation.
 """
@@ -11,17 +13,19 @@ from collections.abc import Collection, Iterator
 
 from orchestra_agent.runtime.spawner import mountinfo
 
+# The controllers of cgroup v1 in which every container gets a cgroup.
 CONTROLLERS = ("memory", "cpu", "cpuacct", "pids", "freezer")
-# Of version 1. Only containers that are not privileged have a group there.
+# A controller of cgroup v1. Only containers that are not privileged have a cgroup there.
 DEVICES = "devices"
-# Those that enforce limits.
+# The controllers that enforce resource limits.
 LIMITING = frozenset(("memory", "cpu", "pids"))
-# systemd sets one of them to "1" on a group that it delegates.
-_DELEGATED = ("user.delegate", "trusted.delegate")
-# Of version 2. They limit nothing here, but programs read their files, and container engines need them.
-_SHOWN = ("cpuset", "io")
-# A killed process leaves its group a moment after it has been reaped.
-REMOVE_S = 0.5
+# systemd sets one of these extended attributes to "1" on a cgroup that it delegates.
+_DELEGATION_ATTRIBUTES = ("user.delegate", "trusted.delegate")
+# Controllers of cgroup v2 that limit nothing here. Programs read their files, and container engines need
+# them.
+_OPTIONAL_CONTROLLERS = ("cpuset", "io")
+# How long to wait for a cgroup to empty: a killed process leaves it a moment after it has been reaped.
+REMOVE_TIMEOUT_S = 0.5
 _REMOVE_PAUSE_S = 0.001
 
 
@@ -34,18 +38,18 @@ def _read_bytes(path: str) -> bytes:
 
 
 def read(path: str) -> str:
-    """A whole file, "" if there is none. The kernel returns some files a page at a time."""
+    """Returns a whole file, or "" if it cannot be read. The kernel returns some files a page at a time."""
     return _read_bytes(path).decode(errors="replace")
 
 
 def read_number(path: str) -> int:
-    """A file's one number; 0 if there is no such file, or it says `max`."""
+    """Returns the one number in a file; 0 if there is no such file, or if it contains `max`."""
     text = read(path).strip()
     return int(text) if text.isdigit() else 0
 
 
 def read_field(path: str, name: str) -> int:
-    """The number after a name in a file of `name number` lines, 0 if the name is not there."""
+    """Returns the number after a name in a file of `name number` lines, or 0 if the name is not there."""
     for line in read(path).splitlines():
         word, _, rest = line.partition(" ")
         if word == name:
@@ -63,13 +67,13 @@ def write(path: str, text: str) -> None:
 
 
 def write_if_exists(path: str, text: str) -> None:
-    """Like write(), but does nothing without the file: its controller is missing. Raises: OSError."""
+    """Like `write`, but does nothing if the file is missing because its controller is. Raises: OSError."""
     with contextlib.suppress(FileNotFoundError):
         write(path, text)
 
 
 def make(path: str) -> None:
-    """Makes a group and its parents, where they are missing. Raises: OSError."""
+    """Creates a cgroup and its parents, where they are missing. Raises: OSError."""
     try:
         os.mkdir(path)
     except (FileExistsError, FileNotFoundError):
@@ -77,8 +81,8 @@ def make(path: str) -> None:
 
 
 def remove(path: str, seconds: float) -> None:
-    """Removes a group and its children. A group that still has processes is left after `seconds`."""
-    # Nearly all have no children, and listing a group's files takes longer than removing it.
+    """Removes a cgroup and its children. Gives up on a cgroup that still has processes after `seconds`."""
+    # Nearly all cgroups have no children, and listing a cgroup's files takes longer than removing it.
     try:
         os.rmdir(path)
     except FileNotFoundError:
@@ -87,22 +91,23 @@ def remove(path: str, seconds: float) -> None:
         _remove_tree(path, time.monotonic() + seconds)
 
 
-def _remove_tree(path: str, until: float) -> None:
+def _remove_tree(path: str, deadline: float) -> None:
     for folder, _, _ in os.walk(path, topdown=False):
         while True:
             try:
                 os.rmdir(folder)
             except OSError as error:
-                if error.errno == errno.EBUSY and time.monotonic() < until:
+                if error.errno == errno.EBUSY and time.monotonic() < deadline:
                     time.sleep(_REMOVE_PAUSE_S)
                     continue
             break
 
 
 def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
-    """(controller, mount point, the group mounted there) of each hierarchy. controller: "" for version 2.
+    """Yields (controller, mount point, the cgroup mounted there). The controller of cgroup v2 is "".
 
-    every: also the hierarchies that Orchestra has no use for, by each of their options.
+    With `every`, it includes the hierarchies that Orchestra does not use, once for each of their mount
+    options.
     """
     try:
         table = mountinfo.read(f"{proc}/mountinfo")
@@ -118,9 +123,9 @@ def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
 
 
 def groups_of(proc: str) -> dict[str, str]:
-    """Returns the path of a process's group by controller ("" for version 2). Empty if it has ended."""
+    """Returns the path of a process's cgroup by controller ("" for cgroup v2). Empty if it has ended."""
     groups: dict[str, str] = {}
-    # A group's name may have any character but a line feed, also those at which splitlines() splits.
+    # A cgroup's name may have any character but a line feed, including those at which splitlines() splits.
     for line in os.fsdecode(_read_bytes(f"{proc}/cgroup")).split("\n"):
         if line:
             _, names, path = line.split(":", 2)
@@ -129,22 +134,22 @@ def groups_of(proc: str) -> dict[str, str]:
 
 
 def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
-    """By controller (version 2: ""): the mount point, and the directory of the group this process is in."""
-    own = groups_of(proc)
-    found: dict[str, tuple[str, str]] = {}
-    for name, point, top in mounts(proc, every=every):
-        if name in own and name not in found:
-            path = own[name]
-            above = top.rstrip("/")
-            inside = path.removeprefix(above) if f"{path}/".startswith(f"{above}/") else path
-            found[name] = (point, point + inside.rstrip("/"))
-    return found
+    """Returns (mount point, directory of the process's cgroup) by controller ("" for cgroup v2)."""
+    paths = groups_of(proc)
+    groups: dict[str, tuple[str, str]] = {}
+    for name, point, mounted_group in mounts(proc, every=every):
+        if name in paths and name not in groups:
+            path = paths[name]
+            mounted_root = mounted_group.rstrip("/")
+            relative = path.removeprefix(mounted_root) if f"{path}/".startswith(f"{mounted_root}/") else path
+            groups[name] = (point, point + relative.rstrip("/"))
+    return groups
 
 
 def preferred_versions(v2: Collection[str], v1: Collection[str]) -> list[int]:
-    """Which versions to try, the better one first. v2, v1: the controllers that each has.
+    """Returns the cgroup versions to try, the better one first, given the controllers that each has.
 
-    The better one has the memory controller, then more of the others; of equals it is version 2.
+    The better one has the memory controller, or else more of the others. In a tie, v2 wins.
     """
     scores = {
         version: ("memory" in controllers, len(LIMITING & set(controllers)))
@@ -154,19 +159,19 @@ def preferred_versions(v2: Collection[str], v1: Collection[str]) -> list[int]:
 
 
 def enable_controllers(group: str) -> None:
-    """Gives a group's children its controllers. Raises: OSError while the group itself has processes."""
+    """Enables a cgroup's controllers for its children. Raises: OSError while it has processes itself."""
     control = f"{group}/cgroup.subtree_control"
     disabled = set(read(f"{group}/cgroup.controllers").split()) - set(read(control).split())
-    for key in sorted(LIMITING & disabled):
-        write(control, f"+{key}")
-    for key in disabled.intersection(_SHOWN):
+    for controller in sorted(LIMITING & disabled):
+        write(control, f"+{controller}")
+    for controller in disabled.intersection(_OPTIONAL_CONTROLLERS):
         with contextlib.suppress(OSError):
-            write(control, f"+{key}")
+            write(control, f"+{controller}")
 
 
 def is_delegated(group: str) -> bool:
-    """Whether systemd leaves a group's children to us."""
-    for name in _DELEGATED:
+    """Whether systemd has delegated a cgroup, so that its processes may manage its children."""
+    for name in _DELEGATION_ATTRIBUTES:
         with contextlib.suppress(OSError):
             if os.getxattr(group, name) == b"1":
                 return True
@@ -174,7 +179,7 @@ def is_delegated(group: str) -> bool:
 
 
 def move_to_leaf(group: str) -> None:
-    """Moves a group's processes into a child of it: only then may it have more children with limits.
+    """Moves a cgroup's processes into a child of it. Only then may its children have controllers.
 
     Source: cgroup-v2, "No Internal Process Constraint".
     """

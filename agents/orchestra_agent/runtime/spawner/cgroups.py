@@ -1,13 +1,13 @@
-"""Control groups of the node, its pods and their containers: limits, usage, and which processes are in them.
+"""The cgroups of the node, its pods and their containers: limits, usage, and which processes are in them.
 
-    <the group that the agent was started in>/orchestra-NODE/POD/CONTAINER.RUN
+    <the cgroup in which the agent was started>/orchestra-NODE/POD/CONTAINER.RUN
 
-Version 2 has one hierarchy; version 1 has one for each controller, with the same names in all. Because the
-node's group is below the agent's own, limits of that hold for pods too. Version 2 forbids children with
-limits below a group that has processes. So there the node's group is at the top of the hierarchy, unless
-systemd has delegated the agent's group: then the agent's processes move to a leaf beside the pods.
+NODE is the node's tag (a random number), POD is a uid, and RUN numbers a container's restarts. cgroup v2 has
+one hierarchy; v1 has one for each controller, with the same names in all. Because the node's cgroup is below
+the agent's, the agent's limits apply to pods too. But v2 forbids children with limits below a cgroup that has
+processes. So there the node's cgroup is at the top of the hierarchy, unless systemd has delegated the agent's
+cgroup. In that case the agent's processes move to a leaf beside the node's cgroup.
 
-Without control groups pods run without limits, and `missing` says why.
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
 
@@ -26,55 +26,60 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
 
+    from orchestra_agent.runtime.spawner.protocol import LimitValues
+
+# The period of the CPU quota, and the kernel's smallest quota.
 _PERIOD_US = 100_000
 _QUOTA_US_MIN = 1000
-# The group in the devices controller that containers with the default rules may share. No pod has this name.
+# The cgroup in the devices controller that containers with the default rules may share. No pod has this name.
 _DEFAULT_DEVICES = "default.rules"
+# The range of cpu.shares.
 _SHARES_MIN = 2
 _SHARES_MAX = 262_144
 
 
 def node_group(node_tag: int) -> str:
-    """The name of a node's group."""
+    """Returns the name of a node's cgroup."""
     return f"orchestra-{node_tag:x}"
 
 
 def group_of(container: str) -> str:
-    """The group of a container's run: `POD/CONTAINER/RUN` has `POD/CONTAINER.RUN`."""
+    """Returns the name of a container's cgroup: `POD/CONTAINER.RUN` for `POD/CONTAINER/RUN`."""
     return ".".join(container.rsplit("/", 1))
 
 
 def shares_of(cpu_millis: int) -> int:
-    """cpu.shares of a request. Source: Kubernetes' MilliCPUToShares."""
+    """Converts a CPU request to cpu.shares. Source: Kubernetes' MilliCPUToShares."""
     return min(_SHARES_MAX, max(_SHARES_MIN, cpu_millis * 1024 // 1000))
 
 
 def weight_of(shares: int) -> int:
-    """cpu.weight (1 to 10,000) for cpu.shares. Source: Kubernetes' KEP 2254."""
+    """Converts cpu.shares to cpu.weight (1 to 10,000). Source: Kubernetes' KEP 2254."""
     return 1 + (shares - _SHARES_MIN) * 9999 // (_SHARES_MAX - _SHARES_MIN)
 
 
 class Cgroups(Serializable):
-    """The groups of one node. Methods name a group by its path below the node's: `POD`, `POD/CONTAINER.RUN`.
+    """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    version: 2, 1, or 0 without control groups. missing: why they, or one of the controllers, are missing.
-    """
-
+    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
     STATE_NAME = "Groups"
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
     PARTS = ("hierarchies",)
 
     def __init__(self) -> None:
+        # 2 or 1. It is 0 without cgroups, and pods then run without the kernel's limits.
         self.version = 0
+        # Why cgroups, or some of the controllers, are missing; "" if nothing is.
         self.missing = "no control groups are mounted"
+        # The controllers that work.
         self._controllers: list[str] = []
-        # Whether clone3 can start a process in a group.
+        # Whether clone3 can start a process in a cgroup.
         self.can_fork_into = False
-        # The directory of the node's group by controller; version 2 has one, under "".
+        # The directory of the node's cgroup by controller. cgroup v2 has one, under "".
         self._node_groups: dict[str, str] = {}
-        # The same for the devices controller of version 1, "" without it.
+        # The directory of the node's cgroup in the devices controller of v1, or "" without that controller.
         self._devices = ""
-        # The containers that are in _DEFAULT_DEVICES there.
+        # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
         self.hierarchies = Hierarchies()
 
@@ -83,57 +88,59 @@ class Cgroups(Serializable):
         return cls()
 
     @classmethod
-    def of(cls, node_tag: int, proc: str = "/proc/self", version: int = 0) -> Self:
-        """Makes the node's group.
-
-        proc: where mountinfo and cgroup are read, in tests. version: 0 takes the better one.
-        """
-        made = cls()
-        own = cgroupfs.own_groups(proc)
-        v1 = {key: group for key, (_, group) in own.items() if key in cgroupfs.CONTROLLERS}
-        v2 = cgroupfs.read(f"{own[''][0]}/cgroup.controllers").split() if "" in own else []
+    def create(cls, node_tag: int, proc: str = "/proc/self", version: int = 0) -> Self:
+        """Creates the node's cgroup. Tests may pass another `proc` directory, and force a cgroup version."""
+        cgroups = cls()
+        agent_groups = cgroupfs.own_groups(proc)
+        v1 = {
+            controller: group
+            for controller, (_, group) in agent_groups.items()
+            if controller in cgroupfs.CONTROLLERS
+        }
+        v2 = cgroupfs.read(f"{agent_groups[''][0]}/cgroup.controllers").split() if "" in agent_groups else []
         reasons = []
-        for each in [version] if version else cgroupfs.preferred_versions(v2, v1):
-            if each == 2:
-                made._open_v2(*own[""], node_group(node_tag))
+        for candidate in [version] if version else cgroupfs.preferred_versions(v2, v1):
+            if candidate == 2:
+                cgroups._open_v2(*agent_groups[""], node_group(node_tag))
             else:
-                made._open_v1(v1, node_group(node_tag))
-            if made.version:
-                return made
-            reasons.append(made.missing)
-        if own:
-            made.missing = "; ".join(reasons) or "none has a controller for memory, cpu or pids"
-        return made
+                cgroups._open_v1(v1, node_group(node_tag))
+            if cgroups.version:
+                return cgroups
+            reasons.append(cgroups.missing)
+        if agent_groups:
+            cgroups.missing = "; ".join(reasons) or "none has a controller for memory, cpu or pids"
+        return cgroups
 
     def _open_v1(self, own: Mapping[str, str], name: str) -> None:
-        """Makes the node's group for each controller of version 1, below the agent's group in `own`."""
-        missing = [key for key in cgroupfs.CONTROLLERS if key not in own]
+        """Creates the node's cgroup for each controller of v1, below the agent's cgroup in `own`."""
+        missing = [controller for controller in cgroupfs.CONTROLLERS if controller not in own]
         self.missing = ""
         why = "not mounted"
-        for key, group in own.items():
+        for controller, group in own.items():
             try:
                 cgroupfs.make(f"{group}/{name}")
             except OSError as error:
-                missing.append(key)
+                missing.append(controller)
                 why = f"{group}: {error.strerror}"
             else:
-                self._node_groups[key] = f"{group}/{name}"
-                self._controllers.append(key)
+                self._node_groups[controller] = f"{group}/{name}"
+                self._controllers.append(controller)
         self.version = 1 if self._node_groups else 0
-        # No limit depends on the freezer, and the pause of a copy has another way.
-        if missing := [key for key in missing if key != "freezer"]:
+        # No limit depends on the freezer, and the volume copier can pause a pod without it.
+        if missing := [controller for controller in missing if controller != "freezer"]:
             self.missing = f"no {', '.join(missing)} controller: {why}"
 
     def _open_v2(self, top: str, own: str, name: str) -> None:
-        """Makes the node's group in version 2, below the agent's group if that is allowed, else at the top.
+        """Creates the node's cgroup in v2: below the agent's cgroup if that is allowed, or else at the top.
 
-        `top` is the mount point of the hierarchy, and `own` is the agent's group.
+        `top` is the mount point of the hierarchy, and `own` is the agent's cgroup.
         """
-        # In a container the mount point is an ordinary group, which the real top is not: it has cgroup.type.
+        # If the agent runs in a container, `top` is not the real root, which is the one without cgroup.type.
         may_use_own = (
             not syscalls.is_host_root() or cgroupfs.is_delegated(own) or os.path.exists(f"{top}/cgroup.type")
         )
-        for parent in dict.fromkeys((own, top) if may_use_own or own == top else (top,)):
+        parents = (own, top) if may_use_own and own != top else (top,)
+        for parent in parents:
             try:
                 if parent == own and may_use_own:
                     cgroupfs.move_to_leaf(own)
@@ -153,7 +160,7 @@ class Cgroups(Serializable):
             return
 
     def find_other_hierarchies(self, node_tag: int) -> None:
-        """Finds the hierarchies without limits: for `deny_devices` in version 1, and for images to see."""
+        """Finds the hierarchies that enforce no limits: for `deny_devices` in v1, and for images to see."""
         own = cgroupfs.own_groups("/proc/self", every=True)
         self.hierarchies.find(own, self._node_groups, node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
@@ -162,9 +169,10 @@ class Cgroups(Serializable):
     def deny_devices(
         self, group: str, rules: Sequence[device_rules.Rule], *, may_share: bool = False
     ) -> bool:
-        """Lets a container's group, which need not exist yet, use no other devices. Whether that was done.
+        """Allows a container only the devices in `rules`, and returns whether that has worked.
 
-        may_share: whether it may be in one group with other containers in version 1, which saves making one.
+        Its cgroup need not exist yet. With `may_share`, it may share one cgroup with other containers in the
+        devices controller of v1, which saves creating one.
         """
         try:
             if self.version == 2:
@@ -177,59 +185,61 @@ class Cgroups(Serializable):
                 cgroupfs.make(f"{self._devices}/{group}")
                 device_rules.write_list(f"{self._devices}/{group}", rules)
         except OSError:
-            # The agent is not root, or the kernel has no such programs.
+            # The agent is not root, or the kernel lacks BPF programs for cgroups.
             return False
         return self.version == 2 or bool(self._devices)
 
     def devices_group(self, group: str) -> str:
-        """The directory of a container's group in the devices controller of version 1, "" without one."""
+        """Returns the directory of a container's cgroup in the devices controller of v1, or ""."""
         if group in self._share_devices:
             return f"{self._devices}/{_DEFAULT_DEVICES}"
-        return path if self._devices and os.path.isdir(path := f"{self._devices}/{group}") else ""
+        path = f"{self._devices}/{group}"
+        return path if self._devices and os.path.isdir(path) else ""
 
     @property
     def missing_controllers(self) -> list[str]:
-        """Which of the controllers memory, cpu and pids are missing, so that no group limits them."""
-        return [key for key in ("memory", "cpu", "pids") if key not in self._controllers]
+        """Which of the controllers memory, cpu and pids are missing, and so enforce no limits."""
+        return [controller for controller in ("memory", "cpu", "pids") if controller not in self._controllers]
 
     @property
     def measures_usage(self) -> bool:
-        """Whether groups count cpu time, memory and processes."""
-        # Version 2 counts cpu time without a controller.
+        """Whether cgroups count CPU time, memory and processes."""
+        # cgroup v2 counts CPU time without a controller.
         counts_cpu = self.version == 2 or "cpuacct" in self._controllers
         return counts_cpu and not {"memory", "pids"} & set(self.missing_controllers)
 
     @property
     def folders(self) -> Mapping[str, str]:
-        """The directory of the node's group by controller. Version 2 has one, under ""."""
+        """The directory of the node's cgroup by controller. cgroup v2 has one, under ""."""
         return self._node_groups
 
-    def _path(self, key: str, group: str) -> str:
-        """A group's directory for a controller, "" if the controller is missing."""
-        node = self._node_groups.get("" if self.version == 2 else key, "")
+    def _path(self, controller: str, group: str) -> str:
+        """Returns a cgroup's directory for a controller, or "" if the controller is missing."""
+        node = self._node_groups.get("" if self.version == 2 else controller, "")
         return f"{node}/{group}" if node and group else node
 
-    def make(self, group: str, limits: Mapping[str, int]) -> None:
-        """Makes a group with its limits. Raises: OSError."""
+    def make(self, group: str, limits: LimitValues) -> None:
+        """Creates a cgroup with its limits. Raises: OSError."""
         for node in self._node_groups.values():
             if self.version == 2 and not os.path.exists(node):
-                # systemd removes the empty groups of a service that has ended.
+                # systemd removes the empty cgroups of a service that has stopped.
                 cgroupfs.make(node)
                 cgroupfs.enable_controllers(node)
             cgroupfs.make(f"{node}/{group}")
             if self.version == 2 and "/" not in group:
                 cgroupfs.enable_controllers(f"{node}/{group}")
-        # A new group has no limits, but the cpu share of a pod that requests 1000m.
+        # A new cgroup has no limits, so a 0 need not be written. But its CPU share is that of a request of
+        # 1000m.
         self.limit(group, {name: value for name, value in limits.items() if value or name == "cpu_request"})
 
-    def limit(self, group: str, limits: Mapping[str, int]) -> None:
-        """Sets those given of cpu_request, cpu_limit (thousandths), memory (bytes) and pids. 0: no limit.
+    def limit(self, group: str, limits: LimitValues) -> None:
+        """Sets the limits that are in the mapping, and leaves the others. 0 means no limit.
 
-        Raises: OSError; EBUSY when more memory is in use than the new limit.
+        Raises: OSError, with EBUSY when more memory is in use than the new limit.
         """
         if not self.version:
             return
-        cpu, memory, pids = (self._path(key, group) for key in ("cpu", "memory", "pids"))
+        cpu, memory, pids = (self._path(controller, group) for controller in ("cpu", "memory", "pids"))
         # Memory comes first, so that nothing has changed when it is refused.
         if memory and "memory" in limits:
             self._limit_memory(memory, limits["memory"], group)
@@ -259,34 +269,34 @@ class Cgroups(Serializable):
                 raise OSError(errno.EBUSY, "more memory is in use")
             cgroupfs.write_if_exists(f"{path}/memory.max", str(limit or "max"))
             if group:
-                # Pods with a limit do not swap instead. The node's group may.
+                # A pod must not escape its limit by swapping. The node's cgroup may swap.
                 cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
             if "/" in group:
-                # The OOM killer ends the whole container: half of one rarely works.
+                # Makes the OOM killer end the whole container, because half of one rarely works.
                 cgroupfs.write_if_exists(f"{path}/memory.oom.group", "1")
             return
         with_swap = f"{path}/memory.memsw.limit_in_bytes"
         memory = f"{path}/memory.limit_in_bytes"
-        # The kernel refuses a limit of memory and swap below that of memory: so raise the first one first.
-        raised = not limit or limit > cgroupfs.read_number(memory)
-        for file in (with_swap, memory) if raised else (memory, with_swap):
+        # The limit of memory plus swap must never be below that of memory, which dictates the order.
+        is_raised = not limit or limit > cgroupfs.read_number(memory)
+        for file in (with_swap, memory) if is_raised else (memory, with_swap):
             if group or file == memory:
                 cgroupfs.write_if_exists(file, str(limit or -1))
 
     def join_files(self, group: str) -> list[str]:
-        """The files through which a process joins the group (see `join`)."""
-        # In version 1 moving a whole process waits for every processor, which takes milliseconds; moving one
-        # thread, through `tasks`, does not.
+        """Returns the files through which a process joins the cgroup (see `join`)."""
+        # In v1, moving a whole process waits for every CPU, which takes milliseconds. Moving one thread,
+        # through `tasks`, does not.
         name = "cgroup.procs" if self.version == 2 else "tasks"
         groups = [f"{node}/{group}" for node in self._node_groups.values()]
-        usual = (f"{path}/{name}" for path in (*groups, self.devices_group(group)) if path)
-        return list(dict.fromkeys((*usual, *self.hierarchies.join_files(group))))
+        files = (f"{path}/{name}" for path in (*groups, self.devices_group(group)) if path)
+        return list(dict.fromkeys((*files, *self.hierarchies.join_files(group))))
 
     def group_of_commands(self, group: str, pid: int) -> str:
-        """The group for a command in a container: in version 2 that of its main process, `pid`.
+        """Returns the cgroup for a command that is executed in a container whose main process is `pid`.
 
-        An init system moves into a child of its group, and gives the children controllers. From then on the
-        group itself takes no process.
+        In v2 that is the main process's current cgroup. An init system moves into a child cgroup and enables
+        controllers, and from then on the container's own cgroup accepts no process.
         """
         if self.version == 2:
             path = cgroupfs.groups_of(f"/proc/{pid}").get("", "")
@@ -295,10 +305,10 @@ class Cgroups(Serializable):
         return group
 
     def fork(self, group: str) -> tuple[int, list[str]]:
-        """Forks: (pid or 0 in the child, files through which the child has still to join the group).
+        """Forks. Returns the pid (0 in the child), and the files that the child still has to pass to `join`.
 
-        With clone3 the child starts in a group of version 2. Moving it there later would wait for every
-        processor, 10 ms or more. Raises: OSError.
+        With clone3 the child starts in its cgroup v2. Moving it there later would wait for every CPU, which
+        takes 10 ms or more. Raises: OSError.
         """
         if self.can_fork_into:
             with contextlib.suppress(OSError):
@@ -307,17 +317,17 @@ class Cgroups(Serializable):
         return os.fork(), files
 
     def processes(self, group: str) -> list[int]:
-        """The living processes in a group and its children."""
-        paths = (self._path(key, group) for key in ("pids", "memory", "cpu"))
-        found: list[int] = []
+        """Returns the pids of the processes in a cgroup and its children."""
+        paths = (self._path(controller, group) for controller in ("pids", "memory", "cpu"))
+        pids: list[int] = []
         for folder, _, _ in os.walk(next(filter(None, paths), "")):
-            found += [int(word) for word in cgroupfs.read(f"{folder}/cgroup.procs").split()]
-        return found
+            pids += [int(word) for word in cgroupfs.read(f"{folder}/cgroup.procs").split()]
+        return pids
 
     def kill(self, group: str) -> bool:
-        """Kills all processes of a group at once, which only version 2 can. Whether that was done.
+        """Kills all processes of a cgroup at once, which only v2 can do. Returns whether that has worked.
 
-        In version 1 it forbids new processes, so that killing them one by one comes to an end.
+        In v1 it forbids new processes, so that the caller can kill the existing ones one by one.
         """
         try:
             if self.version != 2:
@@ -329,9 +339,10 @@ class Cgroups(Serializable):
         return True
 
     def thaw(self, group: str) -> None:
-        """Thaws a container, because in version 1 a frozen process does not die.
+        """Thaws a container, because in cgroup v1 a frozen process does not die.
 
-        A volume's copy freezes its group, and a container engine in it freezes groups below that.
+        The volume copier may have frozen its cgroup, and a container engine in it may have frozen child
+        cgroups.
         """
         if freezer := self._node_groups.get("freezer"):
             for folder, _, _ in os.walk(f"{freezer}/{group}"):
@@ -339,7 +350,7 @@ class Cgroups(Serializable):
                     cgroupfs.write(f"{folder}/freezer.state", "THAWED")
 
     def oom_kills(self, group: str) -> int:
-        """How many of a group's processes the OOM killer has ended."""
+        """Returns how many of a cgroup's processes the OOM killer has killed."""
         memory = self._path("memory", group)
         if not memory:
             return 0
@@ -347,17 +358,17 @@ class Cgroups(Serializable):
         return cgroupfs.read_field(f"{memory}/{name}", "oom_kill")
 
     def finish(self, group: str) -> bool:
-        """Removes the group of a container that has ended. Whether the OOM killer was at work in it."""
+        """Removes the cgroup of a container that has ended. Returns whether it had an OOM kill."""
         oom_killed = self.oom_kills(group) > 0
         if self.version == 1:
-            # A group outlives its removal for a while, and its quota would keep the pod's from being lowered.
+            # The kernel keeps a removed cgroup for a while, and its quota would prevent lowering the pod's.
             with contextlib.suppress(OSError):
                 self.limit(group, {"cpu_limit": 0})
         self.remove(group)
         return oom_killed
 
     def usage(self, group: str) -> tuple[int, int, int]:
-        """(cpu milliseconds, working set in bytes, processes), as the kubelet counts them."""
+        """Returns (CPU milliseconds, working set in bytes, processes), as the kubelet counts them."""
         memory = self._path("memory", group)
         if self.version == 2:
             cpu = cgroupfs.read_field(f"{memory}/cpu.stat", "usage_usec") // 1000
@@ -370,11 +381,12 @@ class Cgroups(Serializable):
         return cpu, max(0, used - cache), cgroupfs.read_number(f"{self._path('pids', group)}/pids.current")
 
     def remove(self, group: str, *, wait: bool = False) -> None:
-        """Removes a group and its children, whose processes have ended. "": the node's own.
+        """Removes a cgroup and its children, whose processes have ended. "" stands for the node's cgroup.
 
-        wait: for processes that are still exiting, at most 0.5 s. Otherwise such a group goes with its pod's.
+        With `wait`, it waits up to 0.5 s for processes that are still exiting. Otherwise a cgroup that has
+        any is removed later, with its pod's.
         """
-        seconds = cgroupfs.REMOVE_S if wait else 0
+        seconds = cgroupfs.REMOVE_TIMEOUT_S if wait else 0
         for node in filter(None, {*self._node_groups.values(), self._devices}):
             cgroupfs.remove(f"{node}/{group}" if group else node, seconds)
         self._share_devices.discard(group)
@@ -382,19 +394,19 @@ class Cgroups(Serializable):
 
 
 def join(files: Iterable[str], oom_score: int) -> None:
-    """Moves this process, which has one thread, into its group, and sets its OOM score. Raises: OSError."""
+    """Moves this single-threaded process into its cgroup, and sets its OOM score. Raises: OSError."""
     for file in files:
         cgroupfs.write(file, "0")
-    # A score below the spawner's own needs privilege; the container runs without it too.
+    # Only a privileged process may lower its score. The container can run without that.
     with contextlib.suppress(PermissionError):
         cgroupfs.write("/proc/self/oom_score_adj", str(oom_score))
 
 
 def clear(node_tag: int, proc: str = "/proc/self") -> None:
-    """Removes the groups of a dead spawner, wherever it was started. Its processes have ended."""
+    """Removes all cgroups of a node whose spawner has died, wherever they are. Their processes have ended."""
     name = node_group(node_tag)
     for point in {point for _, point, _ in cgroupfs.mounts(proc, every=True)}:
         for folder, children, _ in os.walk(point):
             if name in children:
-                cgroupfs.remove(f"{folder}/{name}", cgroupfs.REMOVE_S)
+                cgroupfs.remove(f"{folder}/{name}", cgroupfs.REMOVE_TIMEOUT_S)
                 children.remove(name)

@@ -1,6 +1,8 @@
-"""The container's process between fork and exec: namespaces, root, control group, user, then the program.
+"""What a container's process does between fork and exec, like `runc init`.
 
-(runc calls this part `runc init`.) The spawner has one thread, so Python may run in its forked child.
+It enters the pod's namespaces, builds the root file system, joins its cgroups, drops privileges and executes
+the program. Commands in a running container take the same path, but enter its root instead of building one.
+The parent is the spawner, which has one thread, so Python may run in its forked child.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from orchestra_agent.runtime.spawner import (
     syscalls,
 )
 from orchestra_agent.runtime.spawner import stdio as streams
+from orchestra_agent.runtime.spawner.defaults import security_of
 from orchestra_agent.runtime.spawner.descriptors import close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
@@ -33,7 +36,8 @@ from orchestra_agent.runtime.spawner.volume_mounts import make_working_directory
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+    from orchestra_agent.runtime.spawner.protocol import Failure
 
 EXIT_NOT_STARTED = 127
 # Signals that Python ignores or the spawner handles.
@@ -46,7 +50,8 @@ _HANDLED = tuple(
 
 
 def _reset_signals() -> None:
-    # `signal.signal` converts each result to an Enum member, which takes a tenth of a container's start.
+    # The wrappers in `signal` convert each result to an Enum member, which takes a tenth of a container's
+    # start.
     _signal.set_wakeup_fd(-1)
     for number in _HANDLED:
         _signal.signal(number, _signal.SIG_DFL)
@@ -54,13 +59,14 @@ def _reset_signals() -> None:
 
 
 def _use_own_null(*, as_pipe: bool) -> None:
-    """Replaces the node's /dev/null as stdin: through /proc/self/fd, root could change its mode.
+    """Replaces the node's /dev/null as stdin, whose mode root could change through /proc/self/fd.
 
-    as_pipe: stdin becomes an empty pipe, as containerd's commands have.
+    Stdin becomes the container's own /dev/null. With `as_pipe`, or if that is unusable, it becomes an empty
+    pipe, as containerd's commands have.
     """
     try:
         fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
-        # The container may have replaced it by anything.
+        # The container may have replaced its /dev/null by any other file.
         is_null = not as_pipe and os.fstat(fd).st_rdev == os.fstat(0).st_rdev
         os.close(fd)
         fd = os.open("/dev/null", os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
@@ -82,7 +88,7 @@ def _raise_open_files_limit() -> None:
 
 
 def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
-    """Makes a directory the working directory, and returns whether that was done. Raises: OSError."""
+    """Changes the working directory. With `may_be_denied`, returns False on EACCES. Raises: OSError."""
     try:
         os.chdir(directory)
         # Fails for a directory outside of the root, such as /proc/1/cwd.
@@ -94,133 +100,139 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
     return True
 
 
-def begin(node: NodeRootfs | None, request: Mapping[str, Any]) -> None:
-    """The first steps, which need not know the pod. node: None for a process without a root of its own.
+def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
+    """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
-    Of the request only `base` and `security` count. Raises: OSError.
+    `node` is None for a process that builds no root file system. Only the keys `base` and `security` are
+    read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
-    # Mount points get the mode 755: the container's user has to pass them.
+    # Mount points must get the mode 755, because the container's user has to traverse them.
     os.umask(0o022)
     syscalls.set_parent_death_signal(signal.SIGKILL)
     if node is not None:
-        rootfs.stage(node, request)
+        rootfs.stage(node, config)
 
 
 def run(
-    request: dict[str, Any],
+    config: ProcessConfig,
     *,
     tag: int,
     namespaces: Sequence[tuple[int, int]],
     node: NodeRootfs | None,
     pod: PodRootfs | None,
-    enter: int,
+    mount_namespace: int,
     stdio: tuple[int, int, int],
-    status: int,
-    begin: Callable[[NodeRootfs | None, Mapping[str, Any]], None] = begin,
+    status_fd: int,
+    begin: Callable[[NodeRootfs | None, ProcessConfig], None] = begin,
     users: UserNamespace | None = None,
 ) -> None:
-    """Becomes the container's program, and never returns. An error is written to `status` as JSON.
-
-    namespaces: (descriptor, CLONE_NEW* flag) of the pod's. node, pod: None without isolation.
-    enter: the mount namespace of a running container, for a command in it; otherwise -1.
-    users: the pod's user namespace, if it has one and this process is not in it yet.
-    """
+    """Becomes the container's program, and never returns. A failure is written to `status_fd` as JSON."""
+    # tag: identifies the container's processes (see `process_tags`).
+    # namespaces: (file descriptor, CLONE_NEW* flag) of each of the pod's namespaces.
+    # node, pod: their parts of the root file system. Both are None if the node uses no namespaces.
+    # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
+    # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
+    # begin: takes the first steps. A preforked process, which has taken them already, passes its own.
+    # users: the pod's user namespace, if it has one and this process is not in it yet.
     stage = "prepare"
     try:
-        own_root = node if enter < 0 and pod is not None else None
-        begin(own_root, request)
+        security = security_of(config)
+        # Not None if this process builds a root file system.
+        new_root_base = node if mount_namespace < 0 and pod is not None else None
+        begin(new_root_base, config)
         process_tags.set_tag(tag)
         streams.use(*stdio)
-        if profile := (request.get("security") or {}).get("apparmor"):
+        if security["apparmor"]:
             stage = "appArmorProfile"
-            apparmor.confine_next_program(profile)
+            apparmor.confine_next_program(security["apparmor"])
         stage = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
-        if own_root is not None and pod is not None:
+        if new_root_base is not None and pod is not None:
             stage = "volumes"
             if users is None:
-                volumes = rootfs.build(own_root, pod, request)
+                volumes = rootfs.build(new_root_base, pod, config)
             else:
-                volumes = mapped_rootfs.build(users, own_root, pod, request)
-        # Before the root changes: the container sees /sys/fs/cgroup read-only.
-        cgroups.join(request["cgroup_files"], request.get("oom_score", 0))
-        if own_root is not None:
-            rootfs.show_control_groups(own_root, request)
-        elif request.get("cgroup_namespace", -1) >= 0:
-            syscalls.setns(request["cgroup_namespace"], syscalls.CLONE_NEWCGROUP)
-        # A late import would run a file of the container with all privileges.
+                volumes = mapped_rootfs.build(users, new_root_base, pod, config)
+        # This must precede the change of root, because the container sees /sys/fs/cgroup read-only.
+        cgroups.join(config["cgroup_files"], config["oom_score"])
+        if new_root_base is not None:
+            rootfs.mount_cgroups(new_root_base, config)
+        elif config["cgroup_namespace_fd"] >= 0:
+            syscalls.setns(config["cgroup_namespace_fd"], syscalls.CLONE_NEWCGROUP)
+        # Disables imports: after the change of root, an import would run a container's file with all
+        # privileges.
         sys.meta_path.clear()
-        if enter >= 0:
-            # Also makes that container's `/` this process's, even if the program there has changed its own.
-            syscalls.setns(enter, syscalls.CLONE_NEWNS)
-        elif own_root is not None:
-            rootfs.enter(own_root, volumes)
-        if request.get("own_terminal"):
+        if mount_namespace >= 0:
+            # This also sets the root to the container's `/`, even if its program has called chroot since.
+            syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
+        elif new_root_base is not None:
+            rootfs.enter(new_root_base, volumes)
+        if config["own_terminal"]:
             stage = "terminal"
             streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
-        close_others(status, *(users.descriptors(request) if users else ()))
-        of_image = bool((request.get("security") or {}).get("of_image"))
+        close_others(status_fd, *(users.descriptors(config) if users else ()))
+        of_image = security["of_image"]
         if pod is not None and stdio[0] < 0:
-            _use_own_null(as_pipe=of_image and enter >= 0)
+            _use_own_null(as_pipe=of_image and mount_namespace >= 0)
         stage = "user"
-        privilege.use_image_user(request.get("security") or {})
+        privilege.use_image_user(security)
         if users is not None:
-            users.check_ids(request.get("security") or {})
+            users.check_ids(security)
         stage = "working directory"
-        directory = request.get("cwd") or "/"
-        if own_root is not None:
-            security = request.get("security") or {}
-            owner = users.on_node(security) if users else (security.get("user"), security.get("group"))
+        directory = config["cwd"] or "/"
+        if new_root_base is not None:
+            owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
-            rootfs.make_read_only(own_root, request)
+            rootfs.make_read_only(new_root_base, config)
         if users is not None:
             stage = "user namespace"
-            users.enter(request, has_made_root=own_root is not None)
+            users.enter(config, has_made_root=new_root_base is not None)
             stage = "working directory"
         # On NFS, root may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
-        if request.get("security"):
+        if config["security"]:
             stage = "security context"
-            privilege.restrict(request["security"], request["filter"])
-            # prctl(2): a change of user clears it.
+            privilege.restrict(security, config["seccomp_filter"])
+            # A change of user clears this setting: see prctl(2).
             syscalls.set_parent_death_signal(signal.SIGKILL)
         if not is_entered:
             stage = "working directory"
             _enter_directory(directory, may_be_denied=False)
         stage = "exec"
-        argv: list[str] = request["argv"]
-        environment: dict[str, str] = request["env"]
-        # runc also replaces an empty one.
+        argv = config["argv"]
+        environment = config["env"]
+        # Like runc, this also replaces an empty HOME in the container of an image.
         if "HOME" not in environment or (of_image and not environment["HOME"]):
             environment["HOME"] = privilege.home_of(os.geteuid())
-        if enter < 0:
-            _report_user(status)
+        if mount_namespace < 0:
+            _report_user(status_fd)
         exec_program(argv, environment)
     except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent
         number = error.errno if isinstance(error, OSError) else 0
         text = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
+        failure: Failure = {"stage": stage, "errno": number or 0, "error": text}
         with contextlib.suppress(OSError):
-            os.write(status, json.dumps({"stage": stage, "errno": number or 0, "error": text}).encode())
+            os.write(status_fd, json.dumps(failure).encode())
     finally:
         os._exit(EXIT_NOT_STARTED)
 
 
-def _report_user(status: int) -> None:
-    """Tells the spawner the ids that the container sees, in a line `user UID GID GROUP...`."""
+def _report_user(status_fd: int) -> None:
+    """Sends the spawner the ids that the container sees, in a line `user UID GID GROUP...`."""
     # A seccomp profile may deny these calls. The container then runs without a user in its status.
     with contextlib.suppress(OSError):
         group = os.getegid()
         ids = (os.geteuid(), group, *sorted(set(os.getgroups()) - {group}))
-        os.write(status, f"user {' '.join(map(str, ids))}\n".encode())
+        os.write(status_fd, f"user {' '.join(map(str, ids))}\n".encode())
 
 
 def exec_program(argv: list[str], environment: Mapping[str, str]) -> None:
-    """Never returns. Raises: OSError; ELIBACC when the program exists, but not its interpreter."""
+    """Executes the program. Raises: OSError, with ELIBACC if the program exists but not its interpreter."""
     program = find_program(argv[0], environment)
     try:
         os.execve(program, argv, environment)
@@ -231,9 +243,10 @@ def exec_program(argv: list[str], environment: Mapping[str, str]) -> None:
 
 
 def find_program(name: str, environment: Mapping[str, str]) -> str:
-    """The program's path: the first executable file of this name in $PATH, or the name if it has a slash.
+    """Returns the first executable file of this name in $PATH, or the name itself if it has a slash.
 
-    execvp(3) reports EACCES when a directory of $PATH cannot be searched, even if the program is nowhere.
+    execvp(3) would report EACCES when a directory of $PATH cannot be searched, even if the program is
+    missing.
     Raises: FileNotFoundError.
     """
     if "/" in name:
@@ -246,7 +259,7 @@ def find_program(name: str, environment: Mapping[str, str]) -> str:
 
 
 def run_pause(program: str = "") -> None:
-    """Becomes the pause program at this path. On a machine for which pause.py has none it runs `sleep`."""
+    """Becomes the pause program at this path (see `pause`), or `sleep` if the path is ""."""
     try:
         _reset_signals()
         os.setsid()

@@ -1,8 +1,8 @@
-"""Frees memory that holds rarely used code, and copies ahead of time the memory that a fork has shared.
+"""Tunes this process's memory: unmaps rarely used code, and takes the page faults after a fork in advance.
 
 Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
-the next use maps it again, mostly from the page cache. For the agent and its spawner, which are idle nearly
-always, this is a third of their resident memory.
+the next use maps it again, mostly from the page cache. For the agent and its spawner (the process that runs
+containers), which are idle nearly always, such pages are a third of their resident memory.
 """
 
 import os
@@ -15,8 +15,8 @@ _MADV_POPULATE_WRITE = 23
 
 
 def _clean_mappings() -> list[tuple[int, int]]:
-    """(start, length) of each mapping of a file of which this process has changed no page."""
-    found = []
+    """Returns (start, length) of each read-only file mapping in which this process has changed no page."""
+    mappings = []
     start = length = 0
     with open("/proc/self/smaps", "rb") as lines:
         for line in lines:
@@ -26,11 +26,12 @@ def _clean_mappings() -> list[tuple[int, int]]:
                 fields = rest.split()
                 begin, _, end = word.partition(b"-")
                 start = int(begin, 16)
+                # The inode of an anonymous mapping is 0.
                 is_file = fields[0][:2] == b"r-" and fields[3] != b"0"
                 length = int(end, 16) - start if is_file else 0
             elif word == b"Anonymous:" and length and rest.split()[0] == b"0":
-                found.append((start, length))
-    return found
+                mappings.append((start, length))
+    return mappings
 
 
 def release_code_pages() -> None:
@@ -40,7 +41,7 @@ def release_code_pages() -> None:
 
 
 def take_page_faults() -> None:
-    """Takes the page faults that follow a fork now, so that they do not delay a container's start.
+    """Takes the copy-on-write faults that follow a fork now, so that they do not delay a container's start.
 
     Parent and child share their memory until they write to it, and Python writes a reference count whenever
     it uses an object. This copies more pages than a start needs, so it is only for idle times. Before
@@ -51,6 +52,6 @@ def take_page_faults() -> None:
     page = os.sysconf("SC_PAGE_SIZE")
     for line in lines:
         start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
-        # Pages that were never used must not take memory from now on.
+        # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
         for used in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
             syscalls.advise(start + used.start() * page, len(used[0]) * page, _MADV_POPULATE_WRITE)

@@ -1,7 +1,8 @@
-"""The parts of a root that differ for a container without an image that Pod Security confines.
+"""The root file system of a "confined" container: one under Pod Security that runs a program of the node.
 
-Its root is empty but for the paths that the agent names, read-only. Its /sys has none of the file systems
-that the node mounts there, and of the control groups only its own, as an image's has.
+Such a container has no image, but must not see the node's files either. Its root is empty except for the
+paths that the agent lists, read-only. Its /sys has none of the file systems that the node mounts there, and
+only its own cgroups. `rootfs` calls these functions between fork and exec.
 """
 
 from __future__ import annotations
@@ -15,64 +16,65 @@ from orchestra_agent.runtime.spawner import cgroupfs, syscalls
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs, mask
 from orchestra_agent.runtime.spawner.syscalls import (
     MS_BIND,
-    MS_HARMLESS,
     MS_NODEV,
+    MS_NOSUID_NODEV_NOEXEC,
     MS_RDONLY,
     MS_REC,
     mount,
 )
 
 _NOBODY = 65534
-_EMPTY = (
+# The directories that are created empty: (path, mode).
+_EMPTY_DIRECTORIES = (
     ("/tmp", 0o1777), ("/run", 0o755), ("/run/lock", 0o1777), ("/var", 0o755), ("/var/tmp", 0o1777),
     ("/var/log", 0o755), ("/home", 0o755), ("/root", 0o700),
 )  # fmt: skip
-_GROUPS = "/sys/fs/cgroup"
+_CGROUP_ROOT = "/sys/fs/cgroup"
 
 
-def show_programs(node: NodeRootfs, paths: Sequence[str]) -> None:
-    """Fills the empty root at `node.mount_point`. No path may be below another. Raises: OSError."""
-    at = node.mount_point
-    for path, mode in _EMPTY:
-        os.makedirs(at + path, exist_ok=True)
-        os.chmod(at + path, mode)
-    os.symlink("/run", f"{at}/var/run")
-    # An overlay without a writable layer needs two others.
-    nothing = f"{node.directory}/nothing"
-    os.makedirs(nothing, exist_ok=True)
+def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
+    """Adds the node's paths, none of which may be below another, to the empty root. Raises: OSError."""
+    root = node.mount_point
+    for path, mode in _EMPTY_DIRECTORIES:
+        os.makedirs(root + path, exist_ok=True)
+        os.chmod(root + path, mode)
+    os.symlink("/run", f"{root}/var/run")
+    # An overlay without a writable layer needs two lower layers, so this empty directory is the second.
+    empty_layer = f"{node.directory}/nothing"
+    os.makedirs(empty_layer, exist_ok=True)
     for path in paths:
         try:
             mode = os.lstat(path).st_mode
         except FileNotFoundError:
             continue
-        os.makedirs(os.path.dirname(at + path), exist_ok=True)
+        os.makedirs(os.path.dirname(root + path), exist_ok=True)
         if stat.S_ISLNK(mode):
-            os.symlink(os.readlink(path), at + path)
+            os.symlink(os.readlink(path), root + path)
         elif stat.S_ISDIR(mode) and mode & stat.S_IROTH:
-            os.mkdir(at + path)
-            _show_folder(path, at + path, nothing)
+            os.mkdir(root + path)
+            _mount_readable_files(path, root + path, empty_layer)
         elif stat.S_ISREG(mode) and mode & stat.S_IROTH:
-            with open(path, "rb") as source, open(at + path, "xb") as copy:
+            with open(path, "rb") as source, open(root + path, "xb") as copy:
                 copy.write(source.read())
     for path in node.hidden:
-        is_shown = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(at + path)
-        if is_shown and os.path.realpath(at + path) == at + path:
-            mask(at + path)
+        is_shown = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
+        if is_shown and os.path.realpath(root + path) == root + path:
+            mask(root + path)
 
 
-def _show_folder(path: str, target: str, nothing: str) -> None:
-    """Shows what every user of the node may read in a folder.
+def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
+    """Mounts a directory of the node at `target`, showing only what every user of the node may read.
 
     overlayfs reads its layers with the rights of the user who has mounted it. Here that is the user `nobody`,
-    so even root in the container cannot read a script that has a password and the mode 700.
+    so even root in the container cannot read a script that contains a password and has the mode 700.
     """
-    fds = [os.open(each, os.O_PATH | os.O_CLOEXEC) for each in (path, nothing, target)]
+    fds = [os.open(each, os.O_PATH | os.O_CLOEXEC) for each in (path, empty_layer, target)]
     try:
-        source, empty, place = (f"/proc/self/fd/{fd}" for fd in fds)
+        source, empty, mount_point = (f"/proc/self/fd/{fd}" for fd in fds)
         with _as_nobody():
-            mount("orchestra", place, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
+            mount("orchestra", mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
     except OSError:
-        # There is no overlayfs, or it does not take this file system.
+        # There is no overlayfs, or it does not support this file system.
         mount(path, target, "", MS_BIND | MS_REC)
         syscalls.mount_read_only(target)
     finally:
@@ -82,7 +84,7 @@ def _show_folder(path: str, target: str, nothing: str) -> None:
 
 @contextlib.contextmanager
 def _as_nobody() -> Iterator[None]:
-    """Has the kernel check access to files as for the user nobody. The right to mount stays."""
+    """Makes the kernel check access to files as for the user nobody. The right to mount stays."""
     groups = os.getgroups()
     os.setgroups([])
     before = syscalls.set_file_user(_NOBODY, _NOBODY)
@@ -94,12 +96,13 @@ def _as_nobody() -> Iterator[None]:
 
 
 def mount_sys(node: NodeRootfs, group: str) -> None:
-    """Mounts /sys, once this process is in its network namespace and its control group. Raises: OSError."""
-    at = node.mount_point
-    mount("sysfs", f"{at}/sys", "sysfs", MS_RDONLY | MS_HARMLESS)
+    """Mounts /sys, once this process is in its network namespace and its cgroup `group`. Raises: OSError."""
+    root = node.mount_point
+    mount("sysfs", f"{root}/sys", "sysfs", MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
     for path in node.masked:
         if path.startswith("/sys/"):
-            mask(at + path)
+            mask(root + path)
+    # The directory of the container's cgroup, by the mount point of each hierarchy in which it has one.
     own = {
         point: path
         for point, path in cgroupfs.own_groups("/proc/self").values()
@@ -107,16 +110,19 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
     }
     if not own:
         return
-    if _GROUPS in own:
-        mount(own[_GROUPS], at + _GROUPS, "", MS_BIND)
+    if _CGROUP_ROOT in own:
+        # cgroup v2 has one hierarchy, which is mounted at /sys/fs/cgroup itself.
+        mount(own[_CGROUP_ROOT], root + _CGROUP_ROOT, "", MS_BIND)
     else:
-        mount("orchestra", at + _GROUPS, "tmpfs", MS_HARMLESS, "mode=755")
+        mount("orchestra", root + _CGROUP_ROOT, "tmpfs", MS_NOSUID_NODEV_NOEXEC, "mode=755")
         for point, path in own.items():
             name = os.path.basename(point)
-            os.mkdir(f"{at}{_GROUPS}/{name}")
-            mount(path, f"{at}{_GROUPS}/{name}", "", MS_BIND)
-            for controller in name.split(",") if "," in name else ():
-                os.symlink(name, f"{at}{_GROUPS}/{controller}")
-    syscalls.mount_read_only(at + _GROUPS)
+            os.mkdir(f"{root}{_CGROUP_ROOT}/{name}")
+            mount(path, f"{root}{_CGROUP_ROOT}/{name}", "", MS_BIND)
+            if "," in name:
+                # A hierarchy such as "cpu,cpuacct" also gets a link for each of its controllers.
+                for controller in name.split(","):
+                    os.symlink(name, f"{root}{_CGROUP_ROOT}/{controller}")
+    syscalls.mount_read_only(root + _CGROUP_ROOT)
     # Then /proc/self/cgroup agrees with these mounts, and programs find their limits.
     syscalls.unshare(syscalls.CLONE_NEWCGROUP)

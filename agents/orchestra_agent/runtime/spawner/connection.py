@@ -1,7 +1,7 @@
-"""The agent's connection to the spawner.
+"""The spawner's side of its Unix socket, on which the agent sends requests to run containers.
 
-The protocol: frames of a 4-byte length and JSON on a Unix socket, with descriptors beside them. A request has
-an `id`, and gets one reply with it, unless the `id` is null. Events have none.
+Each frame is a length of 4 bytes and a JSON object, and may carry file descriptors. `protocol` defines the
+messages, and `daemon` handles the requests.
 """
 
 from __future__ import annotations
@@ -9,25 +9,26 @@ from __future__ import annotations
 import json
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from orchestra_agent.runtime.spawner.descriptors import close_all
 from orchestra_agent.runtime.spawner.poller import Poller
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner import protocol
 
 _FRAME_MAX = 8 << 20
-# An agent with more unread bytes is disconnected. The next one asks for what it missed.
+# An agent that leaves more bytes unread is disconnected. The next agent asks for the state that it has
+# missed.
 _UNSENT_MAX = 16 << 20
-# For a larger buffer malloc would map and unmap memory at each read.
-_READ = 1 << 16
+# The size of one read. For a larger buffer, malloc would map and unmap memory each time.
+_READ_BYTES = 1 << 16
 _ACCEPT_PAUSE_S = 0.005
 
 
-class Connection:
-    """Sends and receives frames without blocking. broken: the agent is gone, or sends nonsense."""
+class AgentConnection:
+    """Sends and receives frames without blocking."""
 
     def __init__(self, agent: socket.socket) -> None:
         agent.setblocking(False)
@@ -36,12 +37,13 @@ class Connection:
         self._unsent = bytearray()
         # Descriptors to send: (offset of their frame in _unsent, the descriptors).
         self._unsent_fds: list[tuple[int, list[int]]] = []
+        # Whether the agent is gone, has sent too large a frame, or has stopped reading.
         self.broken = False
         # Whether the poller also waits for room to write.
         self.awaits_room = False
 
     def fileno(self) -> int:
-        """The socket's descriptor."""
+        """Returns the socket's file descriptor."""
         return self._agent.fileno()
 
     @property
@@ -49,11 +51,11 @@ class Connection:
         """Whether the agent has to read before more can be sent."""
         return bool(self._unsent)
 
-    def receive(self) -> Iterator[dict[str, Any]]:
-        """Every complete request that has come. Also sends what could not be sent before."""
+    def receive(self) -> Iterator[protocol.Envelope]:
+        """Yields every complete request that has arrived. Also sends what could not be sent before."""
         self._flush()
         try:
-            data = self._agent.recv(_READ)
+            data = self._agent.recv(_READ_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -73,15 +75,10 @@ class Connection:
             del self._received[: 4 + size]
             yield json.loads(frame)
 
-    def send(self, message: dict[str, Any]) -> None:
-        """Sends a message, at once as far as the agent reads.
-
-        Descriptors under "given" go with it and are closed here; the frame has their number in their place.
-        """
-        fds = message.get("given")
+    def send(self, message: Mapping[str, object], fds: list[int]) -> None:
+        """Sends a message, or buffers it. The descriptors go with it, and are closed here afterwards."""
         if fds:
             self._unsent_fds.append((len(self._unsent), fds))
-            message = {**message, "given": len(fds)}
         frame = json.dumps(message).encode()
         self._unsent += len(frame).to_bytes(4, "big") + frame
         self._flush()
@@ -97,7 +94,8 @@ class Connection:
                 if offset:
                     sent = self._agent.send(bytes(self._unsent[:offset]))
                 else:
-                    # With the frame's first byte, so that the agent has them when it has read the frame.
+                    # The descriptors go with the frame's first byte, so the agent has them when the frame is
+                    # complete.
                     sent = socket.send_fds(self._agent, [bytes(self._unsent[:1])], fds)
                     close_all(self._unsent_fds.pop(0)[1])
                 del self._unsent[:sent]
@@ -116,29 +114,29 @@ class Connection:
 
 
 class AgentLink:
-    """Accepts the agent's connection. There is one at a time: a newer one replaces the older.
-
-    on_request: called with each request. on_disconnect: called when an agent has gone.
-    """
+    """Accepts and serves the agent's connection. A new connection replaces the current one."""
 
     def __init__(
-        self, poller: Poller, on_request: Callable[[dict[str, Any]], None], on_disconnect: Callable[[], None]
+        self,
+        poller: Poller,
+        on_request: Callable[[protocol.Envelope], None],
+        on_disconnect: Callable[[], None],
     ) -> None:
         self._listener: socket.socket | None = None
         self._poller = poller
         self._on_request = on_request
         self._on_disconnect = on_disconnect
-        self._connection: Connection | None = None
+        self._connection: AgentConnection | None = None
         # Since when no agent is connected, by the monotonic clock.
         self.disconnected_at = time.monotonic()
 
     def listen(self, listener: int) -> None:
-        """Accepts agents from now on. listener: a descriptor."""
-        made = self._listener = socket.socket(fileno=listener)
-        self._poller.watch(listener, lambda: self._accept(made))
+        """Accepts agents from now on, on the listening socket with this file descriptor."""
+        listening = self._listener = socket.socket(fileno=listener)
+        self._poller.watch(listener, lambda: self._accept(listening))
 
     def stop_accepting(self) -> None:
-        """An agent that connects now waits until the spawner ends, which closes its connection."""
+        """Stops accepting. An agent that connects now waits until the spawner has exited."""
         if self._listener is not None:
             self._poller.forget(self._listener.fileno())
 
@@ -148,19 +146,30 @@ class AgentLink:
         return self._connection is not None
 
     def descriptors(self) -> set[int]:
-        """The descriptor of the connection, if there is one."""
+        """Returns the file descriptor of the connection, if there is one."""
         return set() if self._connection is None else {self._connection.fileno()}
 
-    def send(self, message: dict[str, Any]) -> None:
-        """Sends a message if an agent is connected. Descriptors under "given" are closed in any case."""
+    def send_reply(self, request_id: int | None, reply: protocol.Reply) -> None:
+        """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""
+        header: protocol.Header = {"id": request_id}
+        fds = reply.get("given", [])
+        if fds:
+            header["given"] = len(fds)
+        self._send({**reply, **header}, fds)
+
+    def send_event(self, event: protocol.ExitEvent | protocol.CommandEvent) -> None:
+        """Sends an event if an agent is connected."""
+        self._send(event, [])
+
+    def _send(self, message: Mapping[str, object], fds: list[int]) -> None:
         if self._connection is None:
-            close_all(message.get("given", ()))
+            close_all(fds)
             return
-        self._connection.send(message)
+        self._connection.send(message, fds)
         self._update(self._connection)
 
     def _accept(self, listener: socket.socket) -> None:
-        # First, because accept() may need the descriptor that this frees.
+        # Disconnect first, because accept() may need the file descriptor that this frees.
         self._disconnect()
         try:
             agent, _ = listener.accept()
@@ -168,7 +177,7 @@ class AgentLink:
             # Out of descriptors or memory. epoll reports the waiting agent again.
             time.sleep(_ACCEPT_PAUSE_S)
             return
-        self._connection = connection = Connection(agent)
+        self._connection = connection = AgentConnection(agent)
         self._poller.watch(connection.fileno(), lambda: self._receive(connection))
 
     def _disconnect(self) -> None:
@@ -179,12 +188,13 @@ class AgentLink:
             self.disconnected_at = time.monotonic()
             self._on_disconnect()
 
-    def _receive(self, connection: Connection) -> None:
+    def _receive(self, connection: AgentConnection) -> None:
         for request in connection.receive():
             self._on_request(request)
         self._update(connection)
 
-    def _update(self, connection: Connection) -> None:
+    def _update(self, connection: AgentConnection) -> None:
+        """Drops a broken connection, or else makes the poller wait for room to write if that is needed."""
         if self._connection is not connection:
             return
         if connection.broken:

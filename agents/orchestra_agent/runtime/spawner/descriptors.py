@@ -5,28 +5,28 @@ from collections.abc import Iterable
 
 
 def close_all(fds: Iterable[int]) -> None:
-    """Closes each."""
+    """Closes each of these file descriptors."""
     for fd in fds:
         os.close(fd)
 
 
 def open_descriptors() -> list[int]:
-    """Every open descriptor but stdin, stdout and stderr."""
-    found = []
+    """Returns every open file descriptor except stdin, stdout and stderr."""
+    fds = []
     for name in os.listdir("/proc/self/fd"):
         fd = int(name)
         try:
             os.get_inheritable(fd)
         except OSError:
-            # listdir's own, closed by now.
+            # This was the descriptor that listdir itself had open.
             continue
         if fd > 2:
-            found.append(fd)
-    return found
+            fds.append(fd)
+    return fds
 
 
 def close_others(*kept: int) -> None:
-    """Closes all descriptors but these and the standard streams."""
+    """Closes all file descriptors except these and the standard streams."""
     start = 3
     for fd in sorted(kept):
         os.closerange(start, fd)

@@ -1,4 +1,7 @@
-"""The DNS server's sockets. The spawner holds them, so that queries wait while the agent restarts."""
+"""The sockets of the node's DNS server, which runs in the agent.
+
+The spawner, a process that outlives the agent, holds them, so that queries wait while the agent restarts.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +14,9 @@ from orchestra_agent.runtime.spawner.descriptors import close_all
 def bind(sockets: dict[str, list[int]], host: str) -> list[int]:
     """Returns new descriptors of a UDP socket and a listening TCP socket, on free ports of `host`.
 
-    The sockets are kept in `sockets` for the next call, and those of any other host are closed. Raises:
-    OSError.
+    The sockets are kept in `sockets` for the next call, and those of any other host are closed.
+
+    Raises: OSError.
     """
     if host not in sockets:
         while sockets:

@@ -1,4 +1,10 @@
-"""Makes pod sandboxes, and starts containers and commands in them."""
+"""Creates pod sandboxes, and forks the processes of containers and of commands in them.
+
+This is part of the spawner, the parent of every container, whose `daemon` calls it for the agent's requests.
+`child` has the code that runs after the fork. A "command" is a probe, a hook or a `kubectl exec`. To shorten
+starts, processes are forked in advance where possible (see `prefork`). Each container gets a "tag", a number
+that identifies its processes (see `process_tags`).
+"""
 
 from __future__ import annotations
 
@@ -13,6 +19,7 @@ from orchestra_agent.runtime.spawner import (
     cgroup_view,
     cgroups,
     child,
+    defaults,
     device_rules,
     mapped_start,
     namespaces,
@@ -22,44 +29,50 @@ from orchestra_agent.runtime.spawner import (
     syscalls,
     volume_sources,
 )
-from orchestra_agent.runtime.spawner.capture import LogFile
+from orchestra_agent.runtime.spawner.capture import RotatingLogFile
 from orchestra_agent.runtime.spawner.descriptors import close_all
-from orchestra_agent.runtime.spawner.guard import Guard
+from orchestra_agent.runtime.spawner.guard import GuardProcess
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pid_namespaces import PidNamespaces
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.prefork import PreforkedProcesses
-from orchestra_agent.runtime.spawner.process import Process
+from orchestra_agent.runtime.spawner.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.state import Serializable
 from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, ClassVar, Self
+    from typing import ClassVar, Self
 
-# Descriptors that are left for the spawner itself: one start takes seven for a while.
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+    from orchestra_agent.runtime.spawner.protocol import OpenRequest, ReceivedExecute
+
+# File descriptors that are reserved for the spawner itself. One start takes seven for a while.
 _DESCRIPTORS_RESERVED = 24
 _CAP_MKNOD = 1 << 27
 
 
 class Forker(Serializable):
-    """Knows the node's root file system, PID namespaces and control groups. Does not wait for anything."""
+    """Owns the node's root file system, PID namespaces and cgroups. It never waits for a container."""
 
+    # How this object is handed over at an upgrade of the spawner (see `state`).
     TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
     def __init__(self, node_tag: int, node_rootfs: NodeRootfs | None, data: str = "") -> None:
+        # The two parts of the latest tag.
         self._node_tag = node_tag
         self._counter = 0
-        # None without isolation.
+        # None if the node runs containers without namespaces.
         self.node_rootfs = node_rootfs
         self.pid_namespaces = PidNamespaces(node_rootfs.pause_program if node_rootfs is not None else "")
         self.preforked = PreforkedProcesses()
         self.spare_namespaces = namespaces.SpareNamespaces()
         # The pods that have recently got a sandbox, and no container yet.
         self.unstarted: set[str] = set()
-        self.guard = Guard()
+        # A process that kills all containers if the spawner dies.
+        self.guard = GuardProcess()
         # The agent's data directory, for seccomp profiles.
         self.data = data
         self.cgroups = cgroups.Cgroups()
@@ -69,20 +82,20 @@ class Forker(Serializable):
         return cls(0, None)
 
     def open(self) -> Self:
-        """Makes the node's control group, and opens the spawner's PID namespace."""
-        self.cgroups = cgroups.Cgroups.of(self._node_tag)
+        """Creates the node's cgroup, and opens the spawner's PID namespace."""
+        self.cgroups = cgroups.Cgroups.create(self._node_tag)
         self.cgroups.find_other_hierarchies(self._node_tag)
         self.pid_namespaces.open()
         return self
 
     def resume(self) -> None:
-        """Completes the state taken over from an older version of the code."""
+        """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
             self.node_rootfs.prepare_images()
             self.pid_namespaces.hide_network()
         if not self.cgroups.version:
-            self.cgroups = cgroups.Cgroups.of(self._node_tag)
+            self.cgroups = cgroups.Cgroups.create(self._node_tag)
         self.cgroups.find_other_hierarchies(self._node_tag)
 
     def start_guard(self) -> None:
@@ -95,21 +108,21 @@ class Forker(Serializable):
             each.reaped(pid)
 
     def close(self) -> None:
-        """Ends the spawner's own processes, and removes the node's control group. No container runs."""
+        """Ends the spawner's helper processes, and removes the node's cgroup. No container may be running."""
         self.preforked.end()
         self.guard.end()
         self.pid_namespaces.close()
         self.cgroups.remove("", wait=True)
 
     def next_tag(self) -> int:
-        """A tag for a new container. The counter starts again after four million."""
+        """Returns a tag for a new container. The counter wraps around after four million."""
         self._counter = (self._counter + 1) % (1 << process_tags.COUNTER_BITS)
         return (self._node_tag << process_tags.COUNTER_BITS) | self._counter
 
     def _check_descriptors(self) -> None:
-        """Refuses a start when few descriptors are left: reaping and killing need some.
+        """Refuses a start when few file descriptors are left, because reaping and killing need some.
 
-        The kernel gives the lowest free number, so that tells how many are in use. Raises: OSError.
+        The kernel allocates the lowest free number, which shows how many are in use. Raises: OSError.
         """
         lowest = os.dup(self.pid_namespaces.own)
         os.close(lowest)
@@ -118,29 +131,29 @@ class Forker(Serializable):
 
     # -- sandboxes -------------------------------------------------------------------------------
 
-    def open_sandbox(self, request: dict[str, Any]) -> Sandbox:
-        """Makes a pod's control group, memory volumes and namespaces. Raises: OSError."""
+    def open_sandbox(self, request: OpenRequest) -> Sandbox:
+        """Creates a pod's cgroup, volumes in memory and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        sandbox.leased = request.get("leased", False)
-        self.cgroups.make(sandbox.pod, request.get("limits", {}))
+        sandbox.leased = request["leased"]
+        self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
             return sandbox
         self._check_descriptors()
         try:
-            for path, size in request.get("tmpfs", ()):
+            for path, size in request["tmpfs"]:
                 options = f"mode=0777,size={size}" if size else "mode=0777"
                 syscalls.mount("orchestra", path, "tmpfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options)
                 sandbox.tmpfs.append(path)
             name = str(self.next_tag())
-            sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request.get("files") or {})
-            sandbox.host_pids = bool(request.get("host_pids"))
-            sandbox.rootfs.host_ipc = bool(request.get("host_ipc"))
-            sandbox.rootfs.own_network = bool(request.get("own_network"))
-            if request.get("user_ids"):
+            sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request["files"])
+            sandbox.host_pids = request["host_pids"]
+            sandbox.rootfs.host_ipc = request["host_ipc"]
+            sandbox.rootfs.own_network = request["own_network"]
+            if request["user_ids"]:
                 sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
-                sandbox.users.take_over(sandbox.rootfs.path)
+                sandbox.users.chown_tree(sandbox.rootfs.path)
             sandbox.namespaces = namespaces.make_shared(request, self.spare_namespaces, sandbox.users)
-            if request.get("share_pids"):
+            if request["share_pids"]:
                 self._make_pid_namespace(sandbox)
         except OSError:
             self.close_sandbox(sandbox)
@@ -150,11 +163,11 @@ class Forker(Serializable):
 
     def _make_pid_namespace(self, sandbox: Sandbox) -> None:
         pid, sandbox.pid_namespace = self.pid_namespaces.new(self.next_tag(), sandbox.users)
-        # A pidfd, because the pid may be another process's by the time the pod is closed.
+        # A pidfd is kept, because the pid may belong to another process by the time the pod is closed.
         sandbox.pause_pidfd = syscalls.pidfd_open(pid)
 
     def close_sandbox(self, sandbox: Sandbox) -> None:
-        """Frees everything of a pod. Its containers have ended."""
+        """Frees all resources of a pod whose containers have ended."""
         self.unstarted.discard(sandbox.pod)
         if sandbox.pause_pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
@@ -181,126 +194,139 @@ class Forker(Serializable):
 
     # -- containers ------------------------------------------------------------------------------
 
-    def start(self, sandbox: Sandbox, request: dict[str, Any], target: Process | None = None) -> Process:
-        """Starts a container. Its `status_fd` tells later whether the program could be run. Raises: OSError.
+    def start(
+        self, sandbox: Sandbox, config: ProcessConfig, target: SpawnedProcess | None = None
+    ) -> SpawnedProcess:
+        """Forks a container's process, whose `status_fd` later reports whether the program could be run.
 
-        target: a container whose PID namespace it shares (orchestra debug --target).
+        `target` is a container whose PID namespace it joins (`orchestra debug --target`). Raises: OSError.
         """
         self.unstarted.discard(sandbox.pod)
         self._check_descriptors()
-        log = LogFile(request["log"], request["log_bytes_max"], request["log_files_max"])
-        is_image = self.node_rootfs is not None and request.get("base") == "image"
-        is_pid_1 = is_image and sandbox.separate_pids and target is None
-        ends = stdio.for_container(request, own_terminal=is_image)
+        group = cgroups.group_of(config["container"])
+        log = RotatingLogFile(config["log"], config["log_bytes_max"], config["log_files_max"])
+        is_image = self.node_rootfs is not None and config["base"] == "image"
+        # An image's program is PID 1 of its own namespace. Any other program gets a pause process as PID 1.
+        is_pid_1 = is_image and sandbox.has_separate_pid_namespaces and target is None
+        streams = stdio.for_container(config, own_terminal=is_image)
         tag = self.next_tag()
         pause_pid = 0
         pid_namespace = -1
-        status = -1
+        status_fd = -1
         try:
             if self.node_rootfs is not None:
                 if not is_image:
                     self.node_rootfs.read_mounts()
-                self._deny_devices(request)
-                volume_sources.share_volumes(request, sandbox.shared_volumes)
+                self._deny_devices(config)
+                volume_sources.share_volumes(config, sandbox.shared_volumes)
             if is_image:
-                group = cgroups.group_of(request["container"])
-                request["cgroup_view"] = self.cgroups.hierarchies.prepare(
-                    group, request, sandbox.host_pids, self.cgroups.devices_group(group)
+                config["cgroup_view"] = self.cgroups.hierarchies.prepare(
+                    group, config, sandbox.host_pids, self.cgroups.devices_group(group)
                 )
             if is_pid_1:
                 self.start_guard()
-            request["filter"] = privilege.profile_of(request.get("security"), self.data)
-            started = self._start_preforked(sandbox, request, tag, ends.inner) if target is None else None
-            if started is not None:
-                pid, status, pause_pid = started
-            self.cgroups.make(cgroups.group_of(request["container"]), request.get("limits", {}))
-            if started is not None:
+            config["seccomp_filter"] = privilege.profile_of(config["security"], self.data)
+            # A preforked process builds its root file system while the spawner creates its cgroup.
+            preforked = self._start_preforked(sandbox, config, tag, streams.inner) if target is None else None
+            if preforked is not None:
+                pid, status_fd, pause_pid = preforked
+            self.cgroups.make(group, config["limits"])
+            if preforked is not None:
                 self.preforked.join_groups()
             elif is_pid_1 and sandbox.users is not None:
-                pid, status = self._fork(sandbox, request, tag, ends.inner, first_of=sandbox.users)
+                pid, status_fd = self._fork(sandbox, config, tag, streams.inner, pid_1_in=sandbox.users)
             elif self.node_rootfs is None or sandbox.host_pids:
-                pid, status = self._fork(sandbox, request, tag, ends.inner)
+                pid, status_fd = self._fork(sandbox, config, tag, streams.inner)
             else:
-                if target is not None and sandbox.separate_pids:
+                if target is not None and sandbox.has_separate_pid_namespaces:
                     pid_namespace = os.open(f"/proc/{target.pid}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
-                elif sandbox.separate_pids and not is_pid_1:
+                elif sandbox.has_separate_pid_namespaces and not is_pid_1:
                     pause_pid, pid_namespace = self.pid_namespaces.new(self.next_tag(), sandbox.users)
+                # If the pod has no shared namespace either, this is -1, and the child is PID 1 of a new one.
                 namespace = sandbox.pid_namespace if pid_namespace < 0 else pid_namespace
                 with self.pid_namespaces.entered(namespace):
-                    pid, status = self._fork(sandbox, request, tag, ends.inner)
+                    pid, status_fd = self._fork(sandbox, config, tag, streams.inner)
         except OSError:
-            # The limit of processes is reached, say. The agent tries again.
+            # For example, the limit of processes is reached. The agent retries.
             if pause_pid:
                 os.kill(pause_pid, signal.SIGKILL)
-            if status >= 0:
+            if status_fd >= 0:
                 self.preforked.end()
-                os.close(status)
-            ends.close_outer()
+                os.close(status_fd)
+            streams.close_outer()
             log.close()
-            self.cgroups.remove(cgroups.group_of(request["container"]))
+            self.cgroups.remove(group)
             raise
         finally:
-            ends.close_inner()
+            streams.close_inner()
             if pid_namespace >= 0:
                 os.close(pid_namespace)
-        process = Process(request["container"], sandbox.pod, pid, tag, status, request)
+        process = SpawnedProcess(config["container"], sandbox.pod, pid, tag, status_fd, config)
         process.pause_pid = pause_pid
         process.is_pid_1 = is_pid_1
-        process.own_pids = is_pid_1 or bool(pause_pid)
+        process.has_pid_namespace = is_pid_1 or bool(pause_pid)
         process.log = log
-        if request.get("own_terminal"):
-            process.terminal_socket = ends.outer[0]
+        if config["own_terminal"]:
+            process.terminal_socket = streams.outer[0]
         else:
-            process.capture(*ends.split())
+            process.capture(*streams.split())
         return process
 
-    def _deny_devices(self, request: dict[str, Any]) -> None:
-        """Keeps a container that is not privileged from the node's devices."""
-        security = request.get("security")
+    def _deny_devices(self, config: ProcessConfig) -> None:
+        """Denies a container that is not privileged access to the node's devices."""
+        security = config["security"]
         if not security or security["privileged"]:
             return
-        group = cgroups.group_of(request["container"])
-        rules = device_rules.rules_of(request)
-        may_share = request.get("base") == "image" and cgroup_view.may_share_groups(security)
+        group = cgroups.group_of(config["container"])
+        rules = device_rules.rules_of(security["devices"], config["mounts"])
+        may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
-            # Then it has only the devices that are mounted for it.
+            # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
+            # and cannot use those that an image has, or that a pod has created in a volume on another node.
             security["capabilities"] &= ~_CAP_MKNOD
-            # An image may have some, and a pod may have made some in a volume on another node.
-            request["no_devices_in_volumes"] = syscalls.is_host_root()
+            config["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
-        self, sandbox: Sandbox, request: dict[str, Any], tag: int, inner: tuple[int, int, int]
+        self, sandbox: Sandbox, config: ProcessConfig, tag: int, stdio_fds: tuple[int, int, int]
     ) -> tuple[int, int, int] | None:
-        """(pid, status descriptor, pause_pid) of the preforked process; None if it does not suit."""
-        security = request.get("security") or {}
+        """Turns a preforked process into the container, if a suitable one exists.
+
+        Returns (its pid, its status descriptor, the pid of its pause process or 0), or else None.
+        """
+        security = defaults.security_of(config)
         node = self.node_rootfs
         pod = sandbox.rootfs
-        if node is None or pod is None or not sandbox.separate_pids or sandbox.users is not None:
+        if (
+            node is None
+            or pod is None
+            or not sandbox.has_separate_pid_namespaces
+            or sandbox.users is not None
+        ):
             return None
-        if security.get("privileged") or security.get("unmasked"):
+        if security["privileged"] or security["unmasked"]:
             return None
-        for_image = request.get("base") == "image"
+        for_image = config["base"] == "image"
         if not self.preforked.of_kind(for_image=for_image).pid and self.unstarted and self._can_prefork(node):
-            # What fails here is done by the ordinary start.
+            # More pods are about to start. If this fails, each container is forked in the ordinary way.
             with contextlib.suppress(OSError):
                 self.preforked.fork_batch(
                     self.pid_namespaces, node, 1 + len(self.unstarted), for_image=for_image
                 )
         preforked = self.preforked.of_kind(for_image=for_image)
-        # Its mount namespace is older than the mounts of shared volumes.
+        # A preforked process has a mount namespace that is older than the mounts of shared volumes.
         if not preforked.pid or sandbox.shared_volumes:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        files = self.cgroups.join_files(cgroups.group_of(request["container"]))
+        files = self.cgroups.join_files(cgroups.group_of(config["container"]))
         try:
             pid, pause_pid = preforked.start(
-                {**request, "cgroup_files": files},
+                {**config, "cgroup_files": files},
                 (tag, self.next_tag()),
                 sandbox.namespaces,
                 node,
                 pod,
                 sandbox.tmpfs,
-                inner,
+                stdio_fds,
                 status_w,
             )
         except OSError:
@@ -311,7 +337,7 @@ class Forker(Serializable):
         return pid, status_r, pause_pid
 
     def prepare_next(self) -> None:
-        """Prepares the next container's start, to shorten it. What fails here is done by that start."""
+        """Does part of the next container's start in advance. If a step fails, that start does it itself."""
         node = self.node_rootfs
         if node is None:
             return
@@ -324,11 +350,11 @@ class Forker(Serializable):
                 self.pid_namespaces.keep_spare()
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
-        # A process that is forked into its control group cannot exist before the group.
-        return bool(node.overlay_options and node.has_layer and not self.cgroups.can_fork_into)
+        # Where processes are forked directly into their cgroups, none can exist before its cgroup does.
+        return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 
     def undo_preparation(self) -> None:
-        """Undoes prepare_next() and start_guard(), for another version of the code. Raises: OSError."""
+        """Undoes `prepare_next` and `start_guard` before an upgrade of the spawner. Raises: OSError."""
         self.preforked.end()
         self.spare_namespaces.close()
         self.guard.end()
@@ -337,75 +363,87 @@ class Forker(Serializable):
 
     # -- commands in containers ------------------------------------------------------------------
 
-    def execute(self, sandbox: Sandbox, main: Process, request: dict[str, Any]) -> Process:
+    def execute(
+        self, sandbox: Sandbox, container: SpawnedProcess, request: ReceivedExecute
+    ) -> SpawnedProcess:
         """Starts a command in a running container. Raises: OSError."""
         self._check_descriptors()
-        request = {
-            **request,
-            "env": main.environment,
-            "cwd": main.directory,
-            "security": main.security,
-            "filter": main.filter,
-            "oom_score": main.oom_score,
-            "group": self.cgroups.group_of_commands(main.group, main.pid),
+        config: ProcessConfig = {
+            **defaults.blank_config(),
+            "id": request["id"],
+            "container": request["container"],
+            "argv": request["argv"],
+            "env": container.environment,
+            "cwd": container.working_directory,
+            "security": defaults.completed_security(container.security),
+            "seccomp_filter": container.seccomp_filter,
+            "oom_score": container.oom_score,
+            "cgroup": self.cgroups.group_of_commands(container.group, container.pid),
         }
-        ends = stdio.for_command(request, f"/proc/{main.pid}/root")
-        entered: list[int] = []
+        streams = stdio.for_command(config, request["streams"], f"/proc/{container.pid}/root")
+        namespace_fds: list[int] = []
         try:
             if sandbox.rootfs is None:
-                pid, status = self._fork(sandbox, request, main.tag, ends.inner)
+                pid, status_fd = self._fork(sandbox, config, container.tag, streams.inner)
             else:
                 for name in ("mnt", "pid"):
-                    entered.append(os.open(f"/proc/{main.pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC))
-                if (namespace := cgroup_view.namespace_of(main.pid)) >= 0:
-                    entered.append(namespace)
-                    request["cgroup_namespace"] = namespace
-                with self.pid_namespaces.entered(entered[1]):
-                    pid, status = self._fork(sandbox, request, main.tag, ends.inner, entered[0])
+                    namespace_fds.append(
+                        os.open(f"/proc/{container.pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC)
+                    )
+                mount_namespace, pid_namespace = namespace_fds
+                if (cgroup_namespace := cgroup_view.namespace_of(container.pid)) >= 0:
+                    namespace_fds.append(cgroup_namespace)
+                    config["cgroup_namespace_fd"] = cgroup_namespace
+                with self.pid_namespaces.entered(pid_namespace):
+                    pid, status_fd = self._fork(
+                        sandbox, config, container.tag, streams.inner, mount_namespace
+                    )
         except OSError:
-            ends.close_outer()
+            streams.close_outer()
             raise
         finally:
-            ends.close_inner()
-            close_all(entered)
-        process = Process(f"{main.id}#{request['id']}", sandbox.pod, pid, main.tag, status, request)
-        process.inside = main.id
-        if "streams" in request:
+            streams.close_inner()
+            close_all(namespace_fds)
+        process = SpawnedProcess(
+            f"{container.id}#{request['id']}", sandbox.pod, pid, container.tag, status_fd, config
+        )
+        process.parent_container = container.id
+        if request["streams"] is not None:
             process.interactive = True
-            process.client_fds = ends.outer
+            process.client_fds = streams.outer
         else:
-            process.output_fd = ends.outer[0]
+            process.output_fd = streams.outer[0]
             process.deadline = time.monotonic() + request["timeout_ms"] / 1000
         return process
 
     def _fork(
         self,
         sandbox: Sandbox,
-        request: dict[str, Any],
+        config: ProcessConfig,
         tag: int,
-        inner: tuple[int, int, int],
-        enter: int = -1,
-        first_of: UserNamespace | None = None,
+        stdio_fds: tuple[int, int, int],
+        mount_namespace: int = -1,
+        pid_1_in: UserNamespace | None = None,
     ) -> tuple[int, int]:
-        """(pid, status descriptor) of a process that runs child.run. Raises: OSError.
+        """Forks a process that calls `child.run`. Returns its pid and its status descriptor. Raises: OSError.
 
-        first_of: it is to be PID 1 of a new namespace, which this user namespace owns.
+        With `pid_1_in`, the process is PID 1 of a new PID namespace, which that user namespace owns.
         """
         status_r, status_w = os.pipe2(os.O_CLOEXEC)
 
-        def run(request: dict[str, Any], enter: int, users: UserNamespace | None) -> None:
+        def run(config: ProcessConfig, mount_namespace: int, users: UserNamespace | None) -> None:
             child.run(
-                request, tag=tag, namespaces=sandbox.namespaces, node=self.node_rootfs, pod=sandbox.rootfs,
-                enter=enter, stdio=inner, status=status_w, users=users,
+                config, tag=tag, namespaces=sandbox.namespaces, node=self.node_rootfs, pod=sandbox.rootfs,
+                mount_namespace=mount_namespace, stdio=stdio_fds, status_fd=status_w, users=users,
             )  # fmt: skip
 
         try:
-            if first_of is not None:
-                pid = mapped_start.start(first_of, self.cgroups, self.pid_namespaces, request, inner, run)
+            if pid_1_in is not None:
+                pid = mapped_start.start(pid_1_in, self.cgroups, self.pid_namespaces, config, stdio_fds, run)
             else:
-                pid, files = self.cgroups.fork(request.get("group") or cgroups.group_of(request["container"]))
+                pid, files = self.cgroups.fork(config["cgroup"] or cgroups.group_of(config["container"]))
                 if pid == 0:
-                    run({**request, "cgroup_files": files}, enter, sandbox.users)
+                    run({**config, "cgroup_files": files}, mount_namespace, sandbox.users)
         except OSError:
             os.close(status_r)
             raise

@@ -1,9 +1,11 @@
-"""The guard: a shell that kills the node's containers when the spawner has died.
+"""The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
 
-Without the spawner nobody ends a pod whose lease is over. A pause process takes its container with it, but an
-image's program is PID 1 itself, and the kernel forgets PR_SET_PDEATHSIG when a process changes its user, as
-PostgreSQL's entry point does.
+Containers must not outlive the spawner, because it kills the pods that may run elsewhere once the node's
+lease expires. A container with a pause process as PID 1 dies by PR_SET_PDEATHSIG. But an image's program is
+PID 1 itself, and the kernel clears that setting when a process changes its user, as PostgreSQL's does.
 """
+
+# The guards of older versions import `sweep` from this path, so neither may be moved or renamed.
 
 from __future__ import annotations
 
@@ -13,7 +15,8 @@ import sys
 
 from orchestra_agent.runtime.spawner import process_tags
 
-# The shell waits for the end of a pipe that only the spawner can write to. Python would take 4 MB for that.
+# The shell waits for end of file on a pipe that only the spawner has open, and then starts Python to run
+# `sweep`. Waiting in Python would take 4 MB.
 _WAIT = 'read _; exec "$@"'
 _SWEEP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
@@ -21,25 +24,28 @@ _SWEEP = (
 )
 
 
-class Guard:
-    """At most one process. It inherits the spawner's mark, so the next agent ends it. pid: 0 for none."""
+class GuardProcess:
+    """Manages the guard's process. The next agent finds it by the spawner's mark (see `process_tags`)."""
 
     def __init__(self) -> None:
+        # 0 while no guard runs.
         self.pid = 0
+        # The writing end of the pipe on which the guard waits, or -1.
         self._pipe = -1
 
     def start(self, node_tag: int) -> None:
         """Starts the guard, if there is none. Raises: OSError."""
-        # A spawner that is PID 1 of a namespace takes every container with it.
+        # If the spawner is PID 1 of a namespace, the kernel kills every container with it.
         if self.pid or os.getpid() == 1:
             return
+        # The directory that contains `orchestra_agent`.
         packages = __file__.rsplit("/", 4)[0]
-        then = [sys.executable, "-I", "-S", "-c", _SWEEP, packages, str(node_tag)]
+        sweep_command = [sys.executable, "-I", "-S", "-c", _SWEEP, packages, str(node_tag)]
         read, write = os.pipe2(os.O_CLOEXEC)
         try:
             self.pid = os.posix_spawn(
                 "/bin/sh",
-                ["sh", "-c", _WAIT, "orchestra-guard", *then],
+                ["sh", "-c", _WAIT, "orchestra-guard", *sweep_command],
                 {},
                 file_actions=[(os.POSIX_SPAWN_DUP2, read, 0)],
                 setpgroup=0,
@@ -52,14 +58,14 @@ class Guard:
         self._pipe = write
 
     def end(self) -> None:
-        """Ends the guard, and no container."""
+        """Kills the guard, without triggering it."""
         if self.pid:
             os.kill(self.pid, signal.SIGKILL)
             os.waitpid(self.pid, 0)
             self.reaped(self.pid)
 
     def reaped(self, pid: int) -> None:
-        """Notes that a child of the spawner has ended. If it is the guard, the next start makes another."""
+        """Notes that a child of the spawner has ended. If it was the guard, `start` makes a new one."""
         if pid == self.pid:
             os.close(self._pipe)
             self.pid = 0

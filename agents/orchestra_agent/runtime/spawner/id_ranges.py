@@ -1,7 +1,7 @@
-"""Gives each pod with a user namespace 65,536 ids of the node that nobody else has.
+"""Allocates each pod with `hostUsers: false` a range of 65,536 uids and gids that is unused on the node.
 
-The ranges lie above what useradd, SSSD and systemd-nspawn give out, and below 2**31, where ids turn negative
-in some programs. Source: systemd's "Users, Groups, UIDs and GIDs on systemd Systems".
+The ranges lie above the ids that useradd, SSSD and systemd-nspawn give out, and below 2**31, where ids turn
+negative in some programs. Source: systemd's "Users, Groups, UIDs and GIDs on systemd Systems".
 """
 
 from __future__ import annotations
@@ -12,26 +12,31 @@ import os
 import struct
 from collections.abc import Iterable, Iterator
 
+# The ids in one range, the first id of the first range, and the number of ranges.
 SIZE = 1 << 16
 FIRST = 0x7800_0000
 COUNT = 2046
-# Each range in use has a lock on one byte here, so that the spawners of a machine take different ones.
-_LOCKS = "/run/orchestra-user-ids.lock"
+# Each range in use has a lock on one byte of this file, so that several nodes on one machine take different
+# ranges.
+_LOCK_FILE = "/run/orchestra-user-ids.lock"
 _F_OFD_SETLK = 37
-_ACCOUNTS = ("/etc/passwd", "/etc/group")
-_DELEGATED = ("/etc/subuid", "/etc/subgid")
+_ACCOUNT_FILES = ("/etc/passwd", "/etc/group")
+_SUBORDINATE_ID_FILES = ("/etc/subuid", "/etc/subgid")
 
 
-def claim(pod: str, record: str) -> tuple[int, int]:
-    """(the first id of a free range, a descriptor that holds it until it is closed). Raises: OSError.
+def reserve(pod: str, record: str) -> tuple[int, int]:
+    """Reserves a free range. Returns its first id, and a descriptor that holds it until it is closed.
 
-    record: a file of the pod that names its range, so that a later spawner gives it the same one.
+    The range is written to the file `record`, so that the pod gets the same range after a restart of the
+    runtime. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # Pods begin their search at different places: a new one seldom takes the range of one that is to resume.
+    # Each new pod starts its search elsewhere, so it seldom takes the range of a pod that is yet to resume.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
-    taken = taken_ranges(b"\n".join(map(_read, _ACCOUNTS)), b"\n".join(map(_read, _DELEGATED)))
-    lock = os.open(_LOCKS, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    taken = taken_ranges(
+        b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))
+    )
+    lock = os.open(_LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         for index in ((start + step) % COUNT for step in range(COUNT)):
             if index not in taken and _try_lock(lock, index):
@@ -46,15 +51,16 @@ def claim(pod: str, record: str) -> tuple[int, int]:
 
 
 def taken_ranges(accounts: bytes, delegated: bytes) -> set[int]:
-    """The numbers of the ranges that have an id of the node.
+    """Returns the indexes of the ranges that contain an id that the node uses.
 
-    accounts: the lines of passwd(5) and group(5). delegated: those of subuid(5) and subgid(5).
+    `accounts` has the lines of passwd(5) and group(5), and `delegated` those of subuid(5) and subgid(5).
     """
+    # Each span is (first id, number of ids).
     spans = [(each, 1) for line in accounts.splitlines() for each in _numbers(line.split(b":")[2:4])]
     for line in delegated.splitlines():
-        found = list(_numbers(line.split(b":")[1:3]))
-        if len(found) == 2:
-            spans.append((found[0], found[1]))
+        numbers = list(_numbers(line.split(b":")[1:3]))
+        if len(numbers) == 2:
+            spans.append((numbers[0], numbers[1]))
     taken: set[int] = set()
     for first, count in spans:
         if count:

@@ -1,4 +1,7 @@
-"""What the container of an image has at /dev and /sys, and its pod's files in /etc, as under containerd.
+"""Mounts /dev, /sys and the pod's files in /etc for a container that runs an image, as containerd does.
+
+`rootfs` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory, possibly
+before the container is known, and to move it into the container's root later.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -9,28 +12,29 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Mapping
 
 from orchestra_agent.runtime.spawner import devices
+from orchestra_agent.runtime.spawner.defaults import security_of
 from orchestra_agent.runtime.spawner.node_rootfs import ETC_FILES, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.syscalls import (
     MS_BIND,
-    MS_HARMLESS,
     MS_MOVE,
     MS_NOEXEC,
     MS_NOSUID,
+    MS_NOSUID_NODEV_NOEXEC,
     MS_RDONLY,
     MS_REC,
     MS_REMOUNT,
     MS_STRICTATIME,
     mount,
 )
-from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import MountSpec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+    from orchestra_agent.runtime.spawner.protocol import SecuritySettings
 
 # Below NodeRootfs.directory: the container's /dev, and an empty directory that covers masked ones.
 _DEV = "stage/image/dev"
@@ -39,7 +43,10 @@ _TTY_GROUP = 5
 
 
 def stage(node: NodeRootfs, first_id: int = 0) -> None:
-    """Mounts what depends on neither pod nor image. first_id: of a pod's user namespace. Raises: OSError."""
+    """Stages the mounts that depend on neither the pod nor the image. Raises: OSError.
+
+    `first_id` is the node's id for root in the pod's user namespace, or 0 without a user namespace.
+    """
     dev = f"{node.directory}/{_DEV}"
     empty = f"{node.directory}/{_EMPTY}"
     for path in (dev, empty):
@@ -49,8 +56,9 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
     try:
         devices.make_devices(dev)
     except PermissionError:
-        # No user namespace may make devices.
+        # Creating devices is not allowed in a user namespace.
         devices.bind_devices(os.path.dirname(dev))
+    # `masked` lists /proc/kcore if the kernel has it. Otherwise this link would dangle.
     if "/proc/kcore" not in node.masked:
         os.unlink(f"{dev}/core")
     try:
@@ -59,90 +67,95 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
             f"{dev}/pts",
             "devpts",
             MS_NOSUID | MS_NOEXEC,
-            f"{devices.TERMINALS},gid={first_id + _TTY_GROUP}",
+            f"{devices.DEVPTS_OPTIONS},gid={first_id + _TTY_GROUP}",
         )
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
         # The user namespace has no such group.
-        mount("devpts", f"{dev}/pts", "devpts", MS_NOSUID | MS_NOEXEC, devices.TERMINALS)
+        mount("devpts", f"{dev}/pts", "devpts", MS_NOSUID | MS_NOEXEC, devices.DEVPTS_OPTIONS)
 
 
-def mount_all(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[VolumeMount]:
-    """Mounts it all in the image at `node.mount_point`. This process is in the pod's namespaces.
+def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[MountSpec]:
+    """Mounts everything in the image at `node.mount_point`. This process must be in the pod's namespaces.
 
-    Returns what has to be mounted among the volumes, because one of these or a link decides its place.
-    Raises: OSError.
+    Returns the mounts that must be made later, together with the volumes, because a volume or a symlink
+    determines where they end up. Raises: OSError.
     """
-    security = request.get("security") or {}
-    volumes = {os.path.normpath(f"/{item[1].lstrip('/')}") for item in request.get("mounts", ())}
-    volumes.update("/etc" for path in request.get("image_volumes", ()) if path.strip("/") == "etc")
+    security = security_of(config)
+    volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _, target, *_ in config["mounts"]}
+    volumes.update("/etc" for path in config["image_volumes"] if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
-    later = _mount_etc_files(node, pod, volumes, bool(security.get("read_only")))
+    deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
-        later.append(VolumeMount(shm, "/dev/shm", False, shm))
-    return later
+        deferred.append(MountSpec(shm, "/dev/shm", False, shm))
+    return deferred
 
 
-def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: Mapping[str, Any]) -> str:
-    """Returns the source of /dev/shm."""
-    at = node.mount_point
-    mount(f"{node.directory}/{_DEV}", f"{at}/dev", "", MS_MOVE)
-    devices.mount_message_queues(at, host_ipc=pod.host_ipc)
+def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> str:
+    """Moves the staged /dev into the root and completes it. Returns the source of /dev/shm."""
+    root = node.mount_point
+    mount(f"{node.directory}/{_DEV}", f"{root}/dev", "", MS_MOVE)
+    devices.mount_message_queues(root, host_ipc=pod.host_ipc)
     shm = "/dev/shm" if pod.host_ipc else f"{pod.path}/shm"
-    mount(shm, f"{at}/dev/shm", "", MS_BIND)
+    mount(shm, f"{root}/dev/shm", "", MS_BIND)
     if not pod.host_ipc:
-        mount("", f"{at}/dev/shm", "", MS_BIND | MS_REMOUNT | MS_HARMLESS)
-    for path in security.get("devices", ()):
-        devices.bind_device(at, path, path)
-    if security.get("privileged"):
-        devices.copy_node_devices(at)
+        mount("", f"{root}/dev/shm", "", MS_BIND | MS_REMOUNT | MS_NOSUID_NODEV_NOEXEC)
+    for path in security["devices"]:
+        devices.bind_device(root, path, path)
+    if security["privileged"]:
+        devices.copy_node_devices(root)
     return shm
 
 
-def _mount_sys(node: NodeRootfs, security: Mapping[str, Any]) -> None:
-    at = node.mount_point
+def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
+    root = node.mount_point
     try:
-        # Not MS_RDONLY: the first mount in a network namespace would decide that for privileged ones too.
-        mount("sysfs", f"{at}/sys", "sysfs", MS_HARMLESS)
+        # Without MS_RDONLY: the first mount in a network namespace would fix that for privileged containers
+        # too.
+        mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
-        if security.get("confined"):
+        # A container under Pod Security must not get the node's /sys.
+        if security["confined"]:
             raise
-        # A user namespace may mount the sysfs of its own network namespaces only.
-        mount("/sys" if security.get("privileged") else node.sysfs, f"{at}/sys", "", MS_BIND | MS_REC)
+        # A user namespace may mount sysfs only for its own network namespaces.
+        mount("/sys" if security["privileged"] else node.sysfs, f"{root}/sys", "", MS_BIND | MS_REC)
         return
-    if not security.get("privileged"):
-        mount("", f"{at}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_HARMLESS)
-    if not security.get("unmasked"):
+    if not security["privileged"]:
+        mount("", f"{root}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
+    if not security["unmasked"]:
         for path in (*node.masked, *node.masked_in_images):
-            if path.startswith("/sys/") and os.access(at + path, os.F_OK):
-                mount(f"{node.directory}/{_EMPTY}", at + path, "", MS_BIND)
+            if path.startswith("/sys/") and os.access(root + path, os.F_OK):
+                mount(f"{node.directory}/{_EMPTY}", root + path, "", MS_BIND)
 
 
 def _mount_etc_files(
     node: NodeRootfs, pod: PodRootfs, volumes: set[str], read_only_root: bool
-) -> list[VolumeMount]:
-    """Mounts the files that all containers of the pod share. Returns the ones whose place is not plain."""
-    at = node.mount_point
-    later = []
-    is_plain = "/etc" not in volumes and _is(stat.S_IFDIR, f"{at}/etc")
+) -> list[MountSpec]:
+    """Mounts the files that all containers of the pod share, such as /etc/hosts.
+
+    Returns those that must be mounted later, because /etc is a volume or the target is no regular file.
+    """
+    root = node.mount_point
+    deferred = []
+    is_plain = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
     for path, source in pod.files_of_images().items():
         if path in volumes:
             continue
         # The kubelet mounts the hosts file itself, and always for writing.
         read_only = read_only_root and path != "/etc/hosts"
-        if is_plain and path in ETC_FILES and _is(stat.S_IFREG, at + path):
-            mount(source, at + path, "", MS_BIND)
+        if is_plain and path in ETC_FILES and _has_type(stat.S_IFREG, root + path):
+            mount(source, root + path, "", MS_BIND)
             if read_only:
-                mount("", at + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_HARMLESS)
+                mount("", root + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
         else:
-            later.append(VolumeMount(source, path, read_only, pod.path))
-    return later
+            deferred.append(MountSpec(source, path, read_only, pod.path))
+    return deferred
 
 
-def _is(kind: int, path: str) -> bool:
-    """Whether a path is of this kind itself, and no link to one."""
+def _has_type(kind: int, path: str) -> bool:
+    """Whether a path is of this file type itself, as opposed to a symlink to such a file."""
     try:
         return stat.S_IFMT(os.lstat(path).st_mode) == kind
     except FileNotFoundError:

@@ -1,4 +1,7 @@
-"""Mounts an image for a container, between fork and exec. No link in it may lead to the host."""
+"""Mounts an image's layers for a container, between fork and exec. No symlink in them may lead to the host.
+
+`upper` is the directory for the container's writable layer. `rootfs` calls these functions.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,12 @@ from collections.abc import Sequence
 
 from orchestra_agent.runtime.spawner import syscalls, volume_mounts
 from orchestra_agent.runtime.spawner.devices import mount_dev
-from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, SYSTEM, NodeRootfs
+from orchestra_agent.runtime.spawner.node_rootfs import KERNEL_DIRECTORIES, PRIVATE_DIRECTORIES, NodeRootfs
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
 from orchestra_agent.runtime.spawner.syscalls import MS_NODEV, MS_NOSUID
-from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import MountSpec
 
+# A container that runs a program of the node can have an image too, of which only this directory is mounted.
 _APP = "/app"
 
 
@@ -23,30 +27,30 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
 
     Without overlayfs `layers` is at most one directory, which the container cannot write to. Raises: OSError.
     """
-    at = node.mount_point
+    root = node.mount_point
     if not node.image_options:
-        _mount_without_overlay(at, layers)
+        _mount_without_overlay(root, layers)
         return
     make_upper(upper)
-    mount_overlay(at, [*_top_first(layers), node.mount_points], upper, node.image_options, "overlay")
-    for path in SYSTEM:
-        _make_directory(at + path)
+    mount_overlay(root, [*_top_first(layers), node.mount_points_layer], upper, node.image_options, "overlay")
+    for path in KERNEL_DIRECTORIES:
+        _make_directory(root + path)
 
 
-def mount_empty(node: NodeRootfs, names: str, upper: str) -> None:
-    """Mounts a root at `node.mount_point` that has only /dev and the pod's layer `names`. Raises: OSError."""
-    at = node.mount_point
+def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
+    """Mounts a root that has only /dev and `pod_layer`, with files such as /etc/hosts. Raises: OSError."""
+    root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        mount_overlay(at, [names, node.image_layer], upper, node.image_options)
+        mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
-        _mount_without_overlay(at, ())
-    if not node.image_options or not node.has_layer:
-        mount_dev(at)
+        _mount_without_overlay(root, ())
+    if not node.image_options or not node.has_node_layer:
+        mount_dev(root)
 
 
 def _make_directory(path: str) -> None:
-    """Makes a directory in place of a link or a file, so that a mount there stays in the root."""
+    """Creates a directory in place of a symlink or a file, so that a mount there stays inside the root."""
     with contextlib.suppress(FileNotFoundError):
         if stat.S_ISDIR(os.lstat(path).st_mode):
             return
@@ -54,65 +58,69 @@ def _make_directory(path: str) -> None:
     os.mkdir(path)
 
 
-def _mount_without_overlay(at: str, layers: Sequence[str]) -> None:
+def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
     """Mounts the image read-only, with writable copies of its /tmp and /run."""
     if layers:
-        volume_mounts.mirror_read_only(layers[0], at)
+        volume_mounts.mirror_read_only(layers[0], root)
     else:
-        syscalls.mount("orchestra", at, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
-    for path in SYSTEM:
-        _make_directory(at + path)
-    for path, mode in PRIVATE:
-        _make_directory(at + path)
-        syscalls.mount("orchestra", at + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+        syscalls.mount("orchestra", root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
+    for path in KERNEL_DIRECTORIES:
+        _make_directory(root + path)
+    for path, mode in PRIVATE_DIRECTORIES:
+        _make_directory(root + path)
+        syscalls.mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
         if layers and not os.path.islink(layers[0] + path) and os.path.isdir(layers[0] + path):
-            _copy(layers[0] + path, at + path)
+            _copy(layers[0] + path, root + path)
 
 
 def _copy(source: str, target: str) -> None:
     """Copies directories, files and links with their owners and modes. It follows no link."""
-    found = os.lstat(source)
-    if stat.S_ISDIR(found.st_mode):
+    status = os.lstat(source)
+    if stat.S_ISDIR(status.st_mode):
         os.makedirs(target, exist_ok=True)
         for name in os.listdir(source):
             _copy(f"{source}/{name}", f"{target}/{name}")
-    elif stat.S_ISLNK(found.st_mode):
+    elif stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink(source), target)
-    elif stat.S_ISREG(found.st_mode):
+    elif stat.S_ISREG(status.st_mode):
         with open(source, "rb") as file, open(target, "xb") as copy:
             _copy_data(file.fileno(), copy.fileno())
-            copy.truncate(found.st_size)
+            copy.truncate(status.st_size)
     else:
         return
     with contextlib.suppress(OSError):
         # A user namespace may have no such owner.
-        os.lchown(target, found.st_uid, found.st_gid)
-    if not stat.S_ISLNK(found.st_mode):
-        os.chmod(target, stat.S_IMODE(found.st_mode))
+        os.lchown(target, status.st_uid, status.st_gid)
+    if not stat.S_ISLNK(status.st_mode):
+        os.chmod(target, stat.S_IMODE(status.st_mode))
 
 
 def _copy_data(source: int, target: int) -> None:
     """Copies a file's bytes but not its holes, with which a small image could fill the node's memory."""
-    at = 0
+    offset = 0
     try:
-        while piece := os.pread(source, 1 << 16, at := os.lseek(source, at, os.SEEK_DATA)):
-            at += os.pwrite(target, piece, at)
+        while True:
+            offset = os.lseek(source, offset, os.SEEK_DATA)
+            chunk = os.pread(source, 1 << 16, offset)
+            if not chunk:
+                break
+            offset += os.pwrite(target, chunk, offset)
     except OSError as error:
-        # That error says that no data follows.
+        # ENXIO means that no more data follows.
         if error.errno != errno.ENXIO:
             raise
 
 
-def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> VolumeMount:
-    """Returns the /app of an image that stands on the node's files, as a volume to mount. Raises: OSError."""
+def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> MountSpec:
+    """Returns an image's /app as a volume, for a container on the node's files. Raises: OSError."""
     if not node.image_options:
-        return VolumeMount(layers[0] + _APP, _APP, True, layers[0])
-    at = f"{node.directory}/app"
-    for folder in (at, upper):
+        return MountSpec(layers[0] + _APP, _APP, True, layers[0])
+    root = f"{node.directory}/app"
+    for folder in (root, upper):
         os.makedirs(folder, exist_ok=True)
     make_upper(upper + _APP)
-    mount_overlay(at, _top_first(layers), upper + _APP, node.image_options)
-    return VolumeMount(at + _APP, _APP, read_only, at)
+    mount_overlay(root, _top_first(layers), upper + _APP, node.image_options)
+    return MountSpec(root + _APP, _APP, read_only, root)
 
 
 def _top_first(layers: Sequence[str]) -> list[str]:

@@ -1,4 +1,10 @@
-"""The spawner's entry point: starts a new one, or resumes from another version's state (see `reexec`)."""
+"""The entry point of the spawner, the process that runs the node's containers (see this package's docstring).
+
+`runtime.launcher` builds the command line. At an upgrade, the older spawner executes this program in its own
+process, and passes on its state (see `reexec`).
+"""
+
+# Older agents and spawners run `main` from this path, so its name and its arguments must not change.
 
 import contextlib
 import gc
@@ -11,28 +17,36 @@ from orchestra_agent.runtime.spawner.descriptors import open_descriptors
 from orchestra_agent.runtime.spawner.forker import Forker
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 
-# When memory runs out, everything that can be started again is killed first.
+# When memory runs out, the kernel should first kill everything that can be restarted.
 _OOM_SCORE = "-999"
 
 
 def main(arguments: list[str]) -> int:
-    """spawner BUILD start LISTENER_FD NODE_TAG RUNTIME LINGER_SECONDS READY_FD DATA_DIRECTORY
-        PROGRAMS PROGRAMS PROGRAMS HIDDEN...
-    spawner BUILD resume|rehearse STATE_FD."""
-    build, how, *words = arguments
+    """Runs the spawner, and returns its exit status."""
+    # The arguments have one of these forms, in which BUILD is the checksum of the code:
+    #
+    #     BUILD start LISTENER_FD NODE_TAG RUNTIME LINGER_SECONDS READY_FD DATA_DIRECTORY P1 P2 P3 HIDDEN...
+    #     BUILD resume STATE_FD      take over from an older version
+    #     BUILD rehearse STATE_FD    only check that the state can be read
+    #
+    # RUNTIME is `auto`, `host` or `namespaces`. READY_FD gets "+", or "!" and an error message. P1 to P3 are
+    # the directories of Orchestra and of its Python, which containers can see, and the HIDDEN ones they
+    # cannot.
+    build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)
-    if how == "start":
+    if mode == "start":
         listener_fd, node_tag, runtime, linger_s, ready_fd, directory, *paths = words
         ready = int(ready_fd)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)
-        refusal = "asked for" if runtime == "host" else namespaces.why_unavailable()
-        if refusal and runtime == "namespaces":
-            os.write(ready, f"!this user cannot make namespaces here ({refusal})".encode())
+        # Why containers get no namespaces; "" if they do.
+        why_no_namespaces = "asked for" if runtime == "host" else namespaces.why_unavailable()
+        if why_no_namespaces and runtime == "namespaces":
+            os.write(ready, f"!this user cannot make namespaces here ({why_no_namespaces})".encode())
             return 1
         node_rootfs = None
-        if not refusal:
+        if not why_no_namespaces:
             namespaces.enter_own()
             node_rootfs = NodeRootfs.make(directory, paths[:3], paths[3:])
         forker = Forker(int(node_tag), node_rootfs, directory).open()
@@ -41,15 +55,15 @@ def main(arguments: list[str]) -> int:
         os.write(ready, b"+")
         os.close(ready)
     else:
-        file = int(words[0])
-        spawner = state.unpack(reexec.read_state(file), STATE_CLASSES)
-        if how == "rehearse":
+        state_fd = int(words[0])
+        spawner = state.unpack(reexec.read_state(state_fd), STATE_CLASSES)
+        if mode == "rehearse":
             return 0
         if spawner.is_isolated:
             own_program.protect(has_own_mounts=True)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)
-        os.close(file)
+        os.close(state_fd)
         spawner.build = build
         _prepare_process()
     spawner.run()
@@ -57,15 +71,15 @@ def main(arguments: list[str]) -> int:
 
 
 def _prepare_process() -> None:
-    """Makes this process hard to kill: every container of the node dies with it."""
+    """Makes this process hard to kill, because every container dies with it, and cheap to fork."""
     syscalls.set_process_name("orchestra-spawn")
     syscalls.become_subreaper()
     for number in reexec.IGNORED_SIGNALS:
         # A handler that does nothing. SIG_IGN would be inherited by every container.
         signal.signal(number, lambda *_: None)
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
-        # Lowering it takes privilege. Each container sets its own.
+        # Lowering the score takes privilege. Each container sets its own score.
         score.write(_OOM_SCORE)
     gc.collect()
-    # The collector then does not touch these objects, so fewer pages are copied after a fork.
+    # The garbage collector then does not touch the existing objects, so fewer pages are copied after a fork.
     gc.freeze()

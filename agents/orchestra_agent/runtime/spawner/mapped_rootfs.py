@@ -1,7 +1,7 @@
-"""Lets a container in a user namespace see the owners that its image and its volumes have on the disk.
+"""Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
 
-Each layer and volume gets an id-mapped mount, and the root is made of these in the ordinary way. The node's
-own files and devices get none: to such a container they belong to `nobody`.
+Each image layer and each volume gets an ID-mapped mount, and `rootfs` builds the root from these in the
+ordinary way. The node's own files and devices are not mapped, so to such a container they belong to `nobody`.
 
 Source: mount_setattr(2), "ID-mapped mounts".
 """
@@ -16,51 +16,52 @@ from orchestra_agent.runtime.spawner import image_mounts, rootfs, syscalls, volu
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
-from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import MountSpec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
 
 
 def build(
-    users: UserNamespace, node: NodeRootfs, pod: PodRootfs, request: dict[str, Any]
-) -> list[tuple[int, VolumeMount]]:
-    """As `rootfs.build`. From now on, what this process makes belongs to the pod's root. Raises: OSError."""
-    own = (node.mount_points, node.image_layer, f"{node.directory}/node")
-    layers = {*request.get("layers", ()), *own}
+    users: UserNamespace, node: NodeRootfs, pod: PodRootfs, config: ProcessConfig
+) -> list[tuple[int, MountSpec]]:
+    """Like `rootfs.build`. Files that this process creates from now on belong to the pod's root user."""
+    builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
+    layers = {*config["layers"], *builtin_layers}
     for layer in layers:
-        # It covers the layer in this process's mount namespace only.
+        # The mapped mount covers the layer in this process's mount namespace only.
         fd = syscalls.clone_mount(layer)
-        _map(fd, users, "the image")
+        _map_ids(fd, users, "the image")
         syscalls.attach_mount(fd, os.path.realpath(layer))
         os.close(fd)
-    syscalls.set_file_user(users.first, users.first)
-    # That has taken the capabilities that concern files.
+    syscalls.set_file_user(users.first_id, users.first_id)
+    # Changing the file user has dropped the capabilities that concern files. The mask -1 restores them all.
     syscalls.set_capabilities(-1)
-    if request.get("base") == "image":
-        # It covers the /dev that was staged for the node's root.
-        image_mounts.stage(node, users.first)
-    # Other volumes are made for this container, with the node's ids of its users.
-    asked = {(mount.source, mount.target) for mount in volume_sources.requested(request)}
-    volumes = rootfs.build(node, pod, request)
+    if config["base"] == "image":
+        # Mounts /dev again, over the one that was prepared with the node's root user as its owner.
+        image_mounts.stage(node, users.first_id)
+    # Only the volumes in the request are mapped. The others are created with the right ids on the node.
+    requested = {(mount.source, mount.target) for mount in volume_sources.requested(config)}
+    volumes = rootfs.build(node, pod, config)
     for fd, mount in volumes:
         if (
-            (mount.source, mount.target) in asked
+            (mount.source, mount.target) in requested
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):
-            _map(fd, users, f"the volume at {mount.target}")
+            _map_ids(fd, users, f"the volume at {mount.target}")
     return volumes
 
 
-def _has_devices(fd: int, mount: VolumeMount) -> bool:
-    found = os.fstat(fd)
-    is_in_dev = f"{mount.source}/".startswith("/dev/") and found.st_dev == os.stat("/dev").st_dev
-    return is_in_dev or stat.S_IFMT(found.st_mode) in (stat.S_IFCHR, stat.S_IFBLK)
+def _has_devices(fd: int, mount: MountSpec) -> bool:
+    status = os.fstat(fd)
+    is_in_dev = f"{mount.source}/".startswith("/dev/") and status.st_dev == os.stat("/dev").st_dev
+    return is_in_dev or stat.S_IFMT(status.st_mode) in (stat.S_IFCHR, stat.S_IFBLK)
 
 
-def _map(fd: int, users: UserNamespace, title: str) -> None:
+def _map_ids(fd: int, users: UserNamespace, title: str) -> None:
+    """Makes a detached mount ID-mapped. `title` names it in the error message."""
     try:
         syscalls.map_ids(fd, users.fd)
     except OSError as error:

@@ -1,8 +1,8 @@
-"""Starts an image's program as PID 1 in a pod's user namespace, which takes two processes.
+"""Starts an image's program as PID 1 in a pod with `hostUsers: false`, which takes two processes.
 
-The user namespace has to own the PID namespace, or the container's root could neither mount /proc nor enter
-that namespace. So PID 1 is born without the node's privileges. A second process in its PID namespace has
-them, makes the root, and ends. PID 1 then enters that root as a command would.
+The pod's user namespace has to own the PID namespace, or root in the container could neither mount /proc nor
+enter that namespace. So PID 1 is forked without the node's privileges. A second process in its PID namespace
+has them, builds the root file system, and exits. PID 1 then enters that root, as `kubectl exec` would.
 """
 
 from __future__ import annotations
@@ -18,52 +18,58 @@ from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
 
 
 def start(
     users: UserNamespace,
     groups: cgroups.Cgroups,
     pid_namespaces: PidNamespaces,
-    request: dict[str, Any],
+    config: ProcessConfig,
     streams: tuple[int, int, int],
-    run: Callable[[dict[str, Any], int, UserNamespace | None], None],
+    run: Callable[[ProcessConfig, int, UserNamespace | None], None],
 ) -> int:
-    """Returns the pid of PID 1. run: child.run, given a request, `enter` and `users`. Raises: OSError."""
+    """Starts both processes, and returns the pid of PID 1. Raises: OSError.
+
+    `run` calls `child.run` with a configuration, a mount namespace to enter or -1, and a user namespace to
+    enter.
+    """
+    # PID 1 waits on the first socket for the mount namespace that the second process builds.
     waiting, building = socket.socketpair()
     cgroup_files: list[str] = []
 
     def fork() -> int:
-        pid, cgroup_files[:] = groups.fork(cgroups.group_of(request["container"]))
+        pid, cgroup_files[:] = groups.fork(cgroups.group_of(config["container"]))
         return pid
 
     def enter() -> None:
-        cgroups.join(cgroup_files, request.get("oom_score", 0))
-        users.enter(request, tuple(fd for fd in streams if fd >= 0))
+        cgroups.join(cgroup_files, config["oom_score"])
+        users.enter(config, tuple(fd for fd in streams if fd >= 0))
 
     def become_program() -> None:
         building.close()
         if (root := user_namespaces.await_root(waiting)) >= 0:
-            run({**request, "cgroup_files": []}, root, None)
+            run({**config, "cgroup_files": []}, root, None)
         os._exit(child.EXIT_NOT_STARTED)
 
     with waiting, building:
-        first = user_namespaces.fork_first(fork, enter, become_program)
+        pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
         namespace = -1
         try:
-            namespace = os.open(f"/proc/{first}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+            namespace = os.open(f"/proc/{pid_1}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
             with pid_namespaces.entered(namespace):
                 if fork() == 0:
-                    own = {
+                    builder_config: ProcessConfig = {
+                        **config,
                         "cgroup_files": cgroup_files,
                         "own_terminal": False,
-                        "hand_over": building.fileno(),
+                        "hand_over_fd": building.fileno(),
                     }
-                    run(request | own, -1, users)
+                    run(builder_config, -1, users)
         except OSError:
-            os.kill(first, signal.SIGKILL)
+            os.kill(pid_1, signal.SIGKILL)
             raise
         finally:
             if namespace >= 0:
                 os.close(namespace)
-    return first
+    return pid_1

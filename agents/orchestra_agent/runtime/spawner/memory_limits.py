@@ -1,11 +1,11 @@
-"""Holds containers to their memory limits where the kernel has no memory controller, as on a Raspberry Pi.
+"""Enforces containers' memory limits where the kernel has no memory controller, as on a Raspberry Pi.
 
-The spawner measures what a container's processes use, and kills one that is over its limit as the OOM killer
-would. It counts what the kernel cannot drop: anonymous and shared memory and swap, not files that are cached
-and not addresses that are only reserved.
+The spawner's supervisor measures what a container's processes use, and kills a container that is over its
+limit as the OOM killer would. It counts what the kernel cannot drop: anonymous memory, shared memory and
+swap. It does not count cached files, or addresses that are only reserved.
 
-Reading every process takes too long to do it often. So it reads the machine's total often, and the processes
-when that has grown by enough to take one of them over its limit.
+Reading every process is too slow to do often. So the machine's total is polled, and the processes are only
+measured when that total has grown by enough to take a container over its limit.
 """
 
 from __future__ import annotations
@@ -15,56 +15,61 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from orchestra_agent.runtime.spawner import cgroupfs
-from orchestra_agent.runtime.spawner.process import Process
+from orchestra_agent.runtime.spawner.process import SpawnedProcess
 
-# Between two looks at the machine's total.
-_GLANCE_S = 0.2
-# The longest time between two measurements: one process may take what another one has just freed.
+# The time between two readings of the machine's total.
+_POLL_S = 0.2
+# The longest time between two measurements. The total stays the same if one process takes what another frees.
 _MEASURE_S = 5.0
-# A container that stays just below its limit must not have every change of the total measured.
+# The smallest growth of the total, in bytes, that causes a measurement. Otherwise a container that stays just
+# below its limit would cause one at every change.
 _GROWTH_MIN = 4 << 20
 
 
-def _bytes(text: str, *names: str) -> int:
-    """The sum of these fields in `Name: 12 kB` lines, of which none is the first."""
-    return (
-        sum(int(rest.split(None, 1)[0]) for name in names if (rest := text.partition(f"\n{name}:")[2])) << 10
-    )
+def _sum_fields(text: str, *names: str) -> int:
+    """Returns the sum of these fields in lines such as `Name: 12 kB`. The first line is not searched."""
+    kibibytes = 0
+    for name in names:
+        rest = text.partition(f"\n{name}:")[2]
+        if rest:
+            kibibytes += int(rest.split(None, 1)[0])
+    return kibibytes << 10
 
 
-def _at_most(pid: int) -> tuple[int, int]:
-    """(private, shared) memory of a process, with all that others have too. The kernel has the sums ready."""
+def _usage_by_rss(pid: int) -> tuple[int, int]:
+    """Returns a process's (private, shared) bytes by RSS. This is fast, but counts shared pages in full."""
     text = cgroupfs.read(f"/proc/{pid}/status")
-    return _bytes(text, "RssAnon", "VmSwap"), _bytes(text, "RssShmem")
+    return _sum_fields(text, "RssAnon", "VmSwap"), _sum_fields(text, "RssShmem")
 
 
-def _share(pid: int) -> tuple[int, int]:
-    """The same with only its part of what others have too, such as its forks. The kernel walks its pages."""
+def _usage_by_pss(pid: int) -> tuple[int, int]:
+    """Returns a process's (private, shared) bytes by PSS. This is exact, but the kernel walks every page."""
     text = cgroupfs.read(f"/proc/{pid}/smaps_rollup")
-    # An ordinary user cannot read that file of a process that forbids tracing.
-    return (
-        (_bytes(text, "Pss_Anon", "SwapPss"), _bytes(text, "Pss_Shmem"))
-        if "Pss_Anon" in text
-        else _at_most(pid)
-    )
+    if "Pss_Anon" not in text:
+        # An ordinary user cannot read that file of a process that forbids tracing.
+        return _usage_by_rss(pid)
+    return _sum_fields(text, "Pss_Anon", "SwapPss"), _sum_fields(text, "Pss_Shmem")
 
 
-def _filled(volume: str) -> int:
-    """The bytes of the files in a file system, 0 if it is gone."""
+def _volume_bytes(volume: str) -> int:
+    """Returns the bytes that are in use in the file system at this mount point, or 0 if it is gone."""
     if not os.path.ismount(volume):
         return 0
     try:
-        found = os.statvfs(volume)
+        status = os.statvfs(volume)
     except OSError:
         return 0
-    return (found.f_blocks - found.f_bfree) * found.f_frsize
+    return (status.f_blocks - status.f_bfree) * status.f_frsize
 
 
 def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = ()) -> int:
-    """The bytes that containers use, with files in these memory volumes. Below the limit, an upper bound."""
+    """Returns the bytes that these lists of pids and these tmpfs volumes use.
+
+    A result within the limit may be too high, because the exact measurement is then skipped.
+    """
     pids = [pid for each in members for pid in each]
-    files = sum(map(_filled, volumes))
-    for measure in (_at_most, _share):
+    files = sum(map(_volume_bytes, volumes))
+    for measure in (_usage_by_rss, _usage_by_pss):
         sizes = [measure(pid) for pid in pids]
         # The shared memory of processes may be those files, which must not count twice.
         used = sum(private for private, _ in sizes) + max(files, sum(shared for _, shared in sizes))
@@ -73,8 +78,8 @@ def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = (
     return used
 
 
-def processes_in(group: str, members: Mapping[Process, list[int]]) -> dict[Process, list[int]]:
-    """Those of the containers that are in a pod's or a container's group."""
+def processes_in(group: str, members: Mapping[SpawnedProcess, list[int]]) -> dict[SpawnedProcess, list[int]]:
+    """Selects the containers that are in this cgroup, which is a pod's or a container's."""
     return {process: pids for process, pids in members.items() if group in (process.pod, process.group)}
 
 
@@ -82,14 +87,17 @@ class MemoryWatch:
     """Decides when to measure, and which containers to kill."""
 
     def __init__(self) -> None:
-        # By the monotonic clock.
-        self._glance_at = self._measure_at = 0.0
-        # The machine's lowest total since the last measurement, and how much more is safe.
-        self._lowest = self._room = 0
+        # When to read the machine's total next, and when to measure at the latest, by the monotonic clock.
+        self._poll_at = 0.0
+        self._measure_at = 0.0
+        # The machine's lowest total since the last measurement, in bytes.
+        self._lowest_total = 0
+        # By how many bytes the total may exceed that value before a container could be over its limit.
+        self._headroom = 0
 
     def timeouts(self, limits: Mapping[str, int]) -> list[float]:
-        """Seconds until `over_limit` has something to do."""
-        return [self._glance_at - time.monotonic()] if limits else []
+        """Returns the seconds until `over_limit` has to be called, or an empty list without limits."""
+        return [self._poll_at - time.monotonic()] if limits else []
 
     def measure_soon(self) -> None:
         """Forgets the last measurement, because there is a new container or a new limit."""
@@ -99,37 +107,38 @@ class MemoryWatch:
         self,
         limits: Mapping[str, int],
         volumes: Mapping[str, list[str]],
-        members: Callable[[], Mapping[Process, list[int]]],
-    ) -> Iterable[Process]:
-        """The containers to kill.
+        members: Callable[[], Mapping[SpawnedProcess, list[int]]],
+    ) -> Iterable[SpawnedProcess]:
+        """Returns the containers to kill.
 
-        limits: bytes by group. volumes: each pod's file systems in memory. members: containers' processes.
+        `limits` has bytes by the cgroup name of a pod or container, and `volumes` has each pod's tmpfs
+        mounts. `members` returns the pids of each container.
         """
         now = time.monotonic()
-        if not limits or now < self._glance_at:
+        if not limits or now < self._poll_at:
             return ()
-        self._glance_at = now + _GLANCE_S
-        total = _bytes(cgroupfs.read("/proc/meminfo"), "AnonPages", "Shmem")
-        self._lowest = min(self._lowest, total)
-        if now < self._measure_at and total - self._lowest <= self._room:
+        self._poll_at = now + _POLL_S
+        total = _sum_fields(cgroupfs.read("/proc/meminfo"), "AnonPages", "Shmem")
+        self._lowest_total = min(self._lowest_total, total)
+        if now < self._measure_at and total - self._lowest_total <= self._headroom:
             return ()
-        living = dict(members())
+        candidates = dict(members())
         victims = []
-        room = max(limits.values())
-        # Containers come before their pods, which may be within their limits without them.
+        headroom = max(limits.values())
+        # Containers sort before their pod, which may be within its limit once one of them is killed.
         for group, limit in sorted(limits.items(), reverse=True):
-            inside = processes_in(group, living)
-            used = used_by(inside.values(), limit, volumes.get(group, ()))
-            room = min(room, limit - used)
-            if used > limit and inside:
-                victims.append(_worst(inside, limit))
-                del living[victims[-1]]
-        self._lowest = total
-        self._room = max(room, _GROWTH_MIN)
+            in_group = processes_in(group, candidates)
+            used = used_by(in_group.values(), limit, volumes.get(group, ()))
+            headroom = min(headroom, limit - used)
+            if used > limit and in_group:
+                victims.append(_oom_victim(in_group, limit))
+                del candidates[victims[-1]]
+        self._lowest_total = total
+        self._headroom = max(headroom, _GROWTH_MIN)
         self._measure_at = now + _MEASURE_S
         return victims
 
 
-def _worst(members: Mapping[Process, list[int]], limit: int) -> Process:
-    """The container that the OOM killer would choose. Source: the kernel's oom_badness."""
+def _oom_victim(members: Mapping[SpawnedProcess, list[int]], limit: int) -> SpawnedProcess:
+    """Returns the container that the OOM killer would choose. Source: the kernel's oom_badness."""
     return max(members, key=lambda each: used_by([members[each]], limit) + each.oom_score * limit // 1000)

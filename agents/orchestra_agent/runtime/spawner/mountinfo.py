@@ -1,7 +1,7 @@
-"""The one parser of /proc/PID/mountinfo, for the spawner, the agent and the volume copier.
+"""Parses /proc/PID/mountinfo, for all parts of the agent.
 
-It belongs to the spawner, which may import only the standard library. Paths are decoded as `os` decodes
-them, so that one with any bytes can be passed back to the kernel.
+It is in the package of the spawner (the process that runs containers), which may import nothing outside of
+it. Paths are decoded as `os` decodes them, so that a path with any bytes can be passed back to the kernel.
 
 Source: proc_pid_mountinfo(5); the kernel's fs/proc_namespace.c.
 """
@@ -11,12 +11,12 @@ import os
 OWN = "/proc/self/mountinfo"
 # The kernel appends this to the root of a bind mount whose source was removed. No real path has "//".
 _DELETED = b"//deleted"
-# The optional fields come after so many fixed ones, and end with a field "-".
+# The optional fields come after this many fixed ones, and end with a field "-".
 _FIXED_FIELDS = 6
 
 
 class Mount:
-    """One line of the table. Raises: ValueError if the line is incomplete."""
+    """One line of mountinfo. Raises: ValueError if the line is incomplete."""
 
     __slots__ = ("device", "id", "point", "root", "source", "super_options", "tags", "type")
 
@@ -55,12 +55,12 @@ def _unescape(field: bytes) -> str:
 
 
 def printable(path: str) -> str:
-    """Returns a path for a message, which must be valid UTF-8."""
+    """Returns a path as valid UTF-8, for use in a message."""
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
 def parse(table: bytes) -> list[Mount]:
-    """Returns the mounts of a table, in its order."""
+    """Returns the mounts in the content of a mountinfo file, in their order."""
     mounts = []
     for line in table.split(b"\n"):
         try:
@@ -72,7 +72,7 @@ def parse(table: bytes) -> list[Mount]:
 
 
 def read(file: str | int = OWN) -> list[Mount]:
-    """Reads a table from a path, or from the start of a descriptor, which stays open. Raises: OSError."""
+    """Reads mountinfo from a path, or from the start of a descriptor, which stays open. Raises: OSError."""
     with open(file, "rb", buffering=0, closefd=isinstance(file, str)) as table:
         table.seek(0)
         return parse(table.read())

@@ -1,7 +1,7 @@
 """Listening sockets of node ports.
 
-The spawner holds them, so that clients who connect while the agent restarts wait for the next one instead of
-being refused.
+The spawner, a process that outlives the agent, holds them. So clients that connect while the agent restarts
+wait for the new agent instead of being refused. `sockets` is the spawner's table of file descriptors.
 """
 
 from __future__ import annotations
@@ -13,36 +13,36 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-# How long the sockets stay open without an agent. On a small machine one starts in about ten seconds.
+# How long the sockets stay open without an agent. On a small machine an agent starts in about ten seconds.
 HOLD_S = 20.0
 _BACKLOG = 1024
 
 
 def name_of(host: str, port: int) -> str:
-    """The key of a socket in `sockets`."""
+    """Returns the key of a socket in `sockets`."""
     return f"{host} {port}"
 
 
 def listen(sockets: dict[str, int], host: str, port: int) -> int:
-    """A new descriptor of the socket that listens there, which is made if it is missing. Raises: OSError."""
+    """Returns a new descriptor of the socket at this address, which is created if needed. Raises: OSError."""
     name = name_of(host, port)
     if name not in sockets:
-        made = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+        listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
         try:
-            made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if made.family == socket.AF_INET6:
-                made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            made.bind((host, port))
-            made.listen(_BACKLOG)
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if listener.family == socket.AF_INET6:
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            listener.bind((host, port))
+            listener.listen(_BACKLOG)
         except OSError:
-            made.close()
+            listener.close()
             raise
-        sockets[name] = made.detach()
+        sockets[name] = listener.detach()
     return os.dup(sockets[name])
 
 
 def close_others(sockets: dict[str, int], names: Collection[str]) -> None:
-    """Closes all other sockets. Clients that wait there are refused."""
+    """Closes the sockets whose keys are not in `names`. Clients that wait on them are refused."""
     for name in [name for name in sockets if name not in names]:
         with socket.socket(fileno=sockets.pop(name)) as closed:
             try:

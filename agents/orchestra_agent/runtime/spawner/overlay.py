@@ -1,4 +1,4 @@
-"""Overlay mounts and the directories of their layers.
+"""Mounts overlayfs for containers' root file systems, and creates the directories of its layers.
 
 Source: the kernel's Documentation/filesystems/overlayfs.rst.
 """
@@ -13,25 +13,25 @@ from orchestra_agent.runtime.spawner import syscalls
 
 
 def make_like_host(layer: str, path: str) -> None:
-    """Makes a directory in a layer. It and its parents get the mode and owner that they have on the host."""
-    done = ""
+    """Creates a directory in a layer. It and its parents get the same mode and owner as on the host."""
+    prefix = ""
     for part in path.strip("/").split("/"):
-        done += f"/{part}"
-        if os.path.isdir(layer + done):
+        prefix += f"/{part}"
+        if os.path.isdir(layer + prefix):
             continue
-        os.mkdir(layer + done)
+        os.mkdir(layer + prefix)
         try:
-            found = os.stat(done)
+            status = os.stat(prefix)
         except OSError:
             continue
-        os.chmod(layer + done, stat.S_IMODE(found.st_mode))
+        os.chmod(layer + prefix, stat.S_IMODE(status.st_mode))
         with contextlib.suppress(OSError):
             # A user namespace may have no such owner.
-            os.chown(layer + done, found.st_uid, found.st_gid)
+            os.chown(layer + prefix, status.st_uid, status.st_gid)
 
 
 def make_upper(directory: str) -> None:
-    """Makes an empty writable layer, with the work directory that overlayfs wants beside it."""
+    """Creates an empty writable layer: `upper` in the directory, and `work` beside it, as overlayfs needs."""
     try:
         os.mkdir(directory)
     except FileExistsError:
@@ -46,24 +46,26 @@ def make_upper(directory: str) -> None:
 def remove_upper(directory: str) -> None:
     """Removes a writable layer in which no program has run."""
     for folder, folders, files in os.walk(directory, topdown=False):
-        # Of the folders only links to folders are left.
+        # The real subdirectories are gone by now, but os.walk also lists links to directories there.
         for name in (*files, *(name for name in folders if os.path.islink(f"{folder}/{name}"))):
             os.unlink(f"{folder}/{name}")
         os.rmdir(folder)
 
 
-def mount_overlay(at: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
+def mount_overlay(target: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    `upper` must have been made by `make_upper`. The directories go to the kernel by descriptor: a comma or
-    colon in a path would end the option, and all options together have one page. Raises: OSError.
+    `upper` must have been created by `make_upper`. `name` is the source that /proc/mounts shows. Raises:
+    OSError.
     """
+    # The directories go to the kernel by descriptor, because a comma or colon in a path would end the option,
+    # and because all options together must fit into one page.
     fds: list[int] = []
     try:
         fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (upper, *lower))
-        own, *layers = (f"/proc/self/fd/{fd}" for fd in fds)
-        data = f"lowerdir={':'.join(layers)},upperdir={own}/upper,workdir={own}/work"
-        syscalls.mount(name, at, "overlay", 0, f"{data},{options}" if options else data)
+        writable, *layers = (f"/proc/self/fd/{fd}" for fd in fds)
+        data = f"lowerdir={':'.join(layers)},upperdir={writable}/upper,workdir={writable}/work"
+        syscalls.mount(name, target, "overlay", 0, f"{data},{options}" if options else data)
     finally:
         for fd in fds:
             os.close(fd)

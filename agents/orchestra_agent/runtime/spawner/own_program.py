@@ -1,9 +1,11 @@
-"""Runs the spawner from a read-only mount of its interpreter.
+"""Makes the spawner, the process that starts containers, run from a read-only mount of its interpreter.
 
-Until its exec a container's process is a copy of the spawner, so an image can have it run /proc/self/exe: the
-node's Python. Through that link root in the container could then change the file's mode, owner or content.
-Source: CVE-2019-5736.
+Until its exec, a container's process is a copy of the spawner, so an image can make it run /proc/self/exe,
+which is the node's Python. Through that link, root in the container could then change the file's mode, owner
+or content. Source: CVE-2019-5736.
 """
+
+# Agents of version 0.5.0 call `protect_at_start` from this path, so neither may be moved or renamed.
 
 import functools
 import os
@@ -14,17 +16,19 @@ from orchestra_agent.runtime.spawner import namespaces, syscalls
 
 @functools.cache
 def path() -> str:
-    """The interpreter's file, where the mount is."""
+    """Returns the path of the interpreter's file, which is also the mount point."""
     return os.path.realpath(sys.executable)
 
 
 def protect(*, has_own_mounts: bool) -> None:
-    """Starts this process anew from such a mount. Returns once that is done, or where it cannot be done.
+    """Mounts the interpreter read-only, and executes this process's command line again from that mount.
 
-    has_own_mounts: whether the process has its own mount namespace already.
+    Returns if the interpreter is read-only already, or if this cannot be done. `has_own_mounts` says whether
+    the process has its own mount namespace already.
     """
     program = path()
-    # Root of an ordinary user's namespace can change only that user's files, such as a Python of uv.
+    # Root in an ordinary user's namespace can change only that user's files, such as a Python that uv
+    # installed.
     can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
@@ -40,6 +44,9 @@ def protect(*, has_own_mounts: bool) -> None:
 
 
 def protect_at_start(arguments: list[str]) -> None:
-    """Calls `protect` for a new spawner with these arguments, before it has imported all of its code."""
-    if arguments[1] == "start" and arguments[4] != "host":
-        protect(has_own_mounts=False)
+    """Calls `protect` for a new spawner, before it imports the rest of its code. See `main` for arguments."""
+    mode = arguments[1]
+    if mode == "start":
+        runtime = arguments[4]
+        if runtime != "host":
+            protect(has_own_mounts=False)

@@ -1,15 +1,11 @@
 """The pause program: PID 1 of a container's PID namespace, as in Kubernetes' pause container.
 
 It only waits. It ignores SIGCHLD, so the kernel reaps orphans in the namespace; and when it is killed, the
-kernel kills everything else there. It dies with the spawner. It is a static ELF file of some hundred bytes: a
-shell or an interpreter would take megabytes for each container.
+kernel kills everything else there. It dies with its parent, the spawner. This module generates it as a static
+ELF file of a few hundred bytes, because a shell or an interpreter would take megabytes for each container.
 
-A container with CAP_SYS_PTRACE can control it. So it first gives up the host's files, with an empty directory
-as its root, and every capability.
-
-Source: the machine code is `chdir("/proc/self/fdinfo"); chroot("."); capset(none); prctl(PR_SET_NO_NEW_PRIVS,
-1); prctl(PR_SET_DUMPABLE, 0); prctl(PR_SET_PDEATHSIG, SIGKILL); rt_sigaction(SIGCHLD, {SIG_IGN}, 0, 8);
-for (;;) pause();`, with ppoll where the architecture has no pause; elf(5).
+A container with CAP_SYS_PTRACE can control it. So it first gives up the host's files, by making an empty
+directory its root, and drops every capability.
 """
 
 import os
@@ -19,6 +15,12 @@ from collections.abc import Callable
 
 NAME = "orchestra-pause"
 
+# The machine code for each architecture does this, with ppoll where there is no pause:
+#
+#     chdir("/proc/self/fdinfo"); chroot("."); capset(none);
+#     prctl(PR_SET_NO_NEW_PRIVS, 1); prctl(PR_SET_DUMPABLE, 0); prctl(PR_SET_PDEATHSIG, SIGKILL);
+#     rt_sigaction(SIGCHLD, {SIG_IGN}, 0, 8);
+#     for (;;) pause();
 _X86_64 = (
     "488d3d990000006a50580f05488d3d9f000000b8a10000000f05488d3d77000000488d35580000006a7e580f056a265f6a015e31"
     "d24531d24531c0b89d0000000f056a045f31f6b89d0000000f056a015f6a095eb89d0000000f056a115f488d351300000031d26a"
@@ -38,59 +40,61 @@ _ARM = (
     "0830a0e3ae70a0e3000000ef1d70a0e3000000effcffffea01000000000000000000000000000000000000000000000000000000"
     "22050820000000002f70726f632f73656c662f6664696e666f002e00"
 )
-# By machine, as uname(2) names it: (ELF machine, 64 bits, flags, code).
+# By machine, as uname(2) names it: (e_machine, whether it has 64 bits, e_flags, code). Source: elf(5).
 _MACHINES = {
     "x86_64": (62, True, 0, _X86_64),
     "aarch64": (183, True, 0, _AARCH64),
     "armv7l": (40, False, 0x05000000, _ARM),
     "armv6l": (40, False, 0x05000000, _ARM),
 }
+# The address at which the file is loaded, and its segment's permissions (PF_R | PF_X).
 _ADDRESS = 0x400000
 _READ_AND_RUN = 5
 
 
 def program(machine: str) -> bytes:
-    """The executable file for a machine (see uname(2)), empty if there is none."""
+    """Returns the executable file for a machine (see uname(2)), or b"" if there is none."""
     if machine not in _MACHINES:
         return b""
-    kind, wide, flags, code_hex = _MACHINES[machine]
+    elf_machine, is_64_bit, flags, code_hex = _MACHINES[machine]
     code = bytes.fromhex(code_hex)
-    head_size, segment_size = (64, 56) if wide else (52, 32)
+    head_size, segment_size = (64, 56) if is_64_bit else (52, 32)
     start = head_size + segment_size
     size = start + len(code)
-    identity = b"\x7fELF" + bytes([2 if wide else 1, 1, 1]) + bytes(9)
+    # The ELF header (little-endian, type ET_EXEC), then one PT_LOAD segment that maps the whole file.
+    identity = b"\x7fELF" + bytes([2 if is_64_bit else 1, 1, 1]) + bytes(9)
     head = struct.pack(
-        "<HHIQQQIHHHHHH" if wide else "<HHIIIIIHHHHHH",
-        2, kind, 1, _ADDRESS + start, head_size, 0, flags, head_size, segment_size, 1, 0, 0, 0,
+        "<HHIQQQIHHHHHH" if is_64_bit else "<HHIIIIIHHHHHH",
+        2, elf_machine, 1, _ADDRESS + start, head_size, 0, flags, head_size, segment_size, 1, 0, 0, 0,
     )  # fmt: skip
     segment = (
         struct.pack("<IIQQQQQQ", 1, _READ_AND_RUN, 0, _ADDRESS, _ADDRESS, size, size, 0x1000)
-        if wide
+        if is_64_bit
         else struct.pack("<IIIIIIII", 1, 0, _ADDRESS, _ADDRESS, size, size, _READ_AND_RUN, 0x1000)
     )
     return identity + head + segment + code
 
 
 def write(path: str) -> str:
-    """Writes the program to a file; its path, or "" if there is none for this machine."""
-    found = program(os.uname().machine)
-    if not found:
+    """Writes the program to a file. Returns the path, or "" if there is no program for this machine."""
+    content = program(os.uname().machine)
+    if not content:
         return ""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o755)
     try:
-        os.write(fd, found)
+        os.write(fd, content)
     finally:
         os.close(fd)
     return path
 
 
 def start(path: str, fallback: Callable[[], None]) -> int:
-    """Starts it as a child of this process; its pid.
+    """Starts the program at `path` as a child of this process, and returns its pid. Raises: OSError.
 
-    fallback: what the child runs if there is no program for this machine. Raises: OSError.
+    If the path is "", because there is no program for this machine, a forked child calls `fallback`.
     """
     if path:
-        # A container could write to descriptors that are open in it.
+        # A container could write to any descriptor that the pause process has open.
         close = [(os.POSIX_SPAWN_CLOSE, fd) for fd in (0, 1, 2)]
         reset = (signal.SIGPIPE,)
         try:
@@ -98,7 +102,8 @@ def start(path: str, fallback: Callable[[], None]) -> int:
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setsid=True
             )
         except NotImplementedError:
-            # conda's Python lacks setsid here. A group of its own keeps its signals from the spawner, too.
+            # conda's Python lacks setsid here. A process group of its own also keeps signals from the
+            # spawner.
             return os.posix_spawn(
                 path, [NAME], {}, file_actions=close, setsigmask=(), setsigdef=reset, setpgroup=0
             )

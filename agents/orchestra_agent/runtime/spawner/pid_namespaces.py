@@ -1,4 +1,7 @@
-"""PID namespaces of containers. Their PID 1 is an image's program, or else a pause process (see pause.py)."""
+"""Creates containers' PID namespaces, and lets the spawner (their parent process) fork into them.
+
+PID 1 of such a namespace is an image's program, or else a pause process (see `pause`).
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from collections.abc import Iterator
 
 from orchestra_agent.runtime.spawner import child, pause, process_tags, syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
-from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace, fork_first
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace, fork_pid_1
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @contextlib.contextmanager
-def _own_network_afterwards() -> Iterator[None]:
+def _restoring_network_namespace() -> Iterator[None]:
     own = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         yield
@@ -28,17 +31,20 @@ def _own_network_afterwards() -> Iterator[None]:
 
 
 class PidNamespaces(Serializable):
-    """Makes PID namespaces, and forks into them. program: the pause program's path."""
+    """Creates PID namespaces with pause processes, and forks into them."""
 
+    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
     STATE_NAME = "Pids"
 
     def __init__(self, program: str) -> None:
+        # The path of the pause program, or "" if there is none for this machine.
         self.program = program
-        # The spawner's own namespace, to return to.
+        # A file descriptor of the spawner's own PID namespace, to return to.
         self.own = -1
-        # A pause process for the next container, 0 for none: starting one takes time, keeping it 12 kB.
+        # The pid of a pause process for the next container, or 0. Starting one takes time, keeping it 12 kB.
         self.spare = 0
-        # An empty network namespace for pause processes, or -1. /proc/1/net shows a container their network.
+        # A descriptor of an empty network namespace for pause processes, or -1. Without it, a container could
+        # see the node's network in /proc/1/net.
         self.no_network = -1
 
     @classmethod
@@ -51,16 +57,16 @@ class PidNamespaces(Serializable):
         return self
 
     def hide_network(self) -> None:
-        """Makes the network namespace for pause processes, where pods can have their own."""
+        """Creates the empty network namespace for pause processes, if the spawner is root on the host."""
         if self.no_network < 0 and syscalls.is_host_root():
             # A kernel without network namespaces has nothing to hide.
-            with contextlib.suppress(OSError), _own_network_afterwards():
+            with contextlib.suppress(OSError), _restoring_network_namespace():
                 syscalls.unshare(syscalls.CLONE_NEWNET)
                 self.no_network = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
     @contextlib.contextmanager
     def entered(self, namespace: int) -> Iterator[None]:
-        """Children forked inside `with` are in this namespace (-1: a new one).
+        """Puts the children that are forked inside `with` into this namespace, or with -1 into a new one.
 
         The spawner itself stays in its own: see setns(2), CLONE_NEWPID.
         """
@@ -74,12 +80,13 @@ class PidNamespaces(Serializable):
             syscalls.setns(self.own, syscalls.CLONE_NEWPID)
 
     def new(self, tag: int = 0, users: UserNamespace | None = None) -> tuple[int, int]:
-        """(pid of a pause process, its namespace). Raises: OSError.
+        """Returns the pid of a new pause process, and a descriptor of its namespace. Raises: OSError.
 
-        tag: see `set_tag`, 0 for none yet. users: the namespace's owner, None for the node.
+        `tag` is passed to `set_tag` unless it is 0. `users` is to own the namespace, if it is given.
         """
         if users is None:
-            pid, self.spare = self.spare or self._start(), 0
+            pid = self.spare or self._start()
+            self.spare = 0
         else:
             pid = self._start_in(users)
         if tag:
@@ -88,13 +95,13 @@ class PidNamespaces(Serializable):
 
     @staticmethod
     def set_tag(pid: int, tag: int) -> None:
-        """Tags a pause process, so that it is found if the spawner dies. Raises: OSError."""
+        """Tags a pause process, so that it is found if the spawner dies (see `process_tags`)."""
         resource.prlimit(pid, process_tags.RLIMIT_LOCKS, process_tags.limits_of(tag))
 
     def _start(self) -> int:
         with self.entered(-1), contextlib.ExitStack() as stack:
             if self.no_network >= 0:
-                stack.enter_context(_own_network_afterwards())
+                stack.enter_context(_restoring_network_namespace())
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
             return pause.start(self.program, child.run_pause)
 
@@ -102,11 +109,12 @@ class PidNamespaces(Serializable):
         def enter() -> None:
             if self.no_network >= 0:
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
-            # The pod's root may not pass the folders above the program.
+            # The pod's root user may not traverse the directories above the program.
             os.chdir(os.path.dirname(self.program) or "/")
             users.become_root()
 
-        return fork_first(os.fork, enter, lambda: child.run_pause(self.program and f"./{pause.NAME}"))
+        program = f"./{pause.NAME}" if self.program else ""
+        return fork_pid_1(os.fork, enter, lambda: child.run_pause(program))
 
     def keep_spare(self) -> None:
         """Starts a pause process for the next container. If that fails, the container starts its own."""

@@ -1,4 +1,4 @@
-"""The pod's part of its containers' root file systems: host names, /dev/shm, writable layers in memory."""
+"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory."""
 
 from __future__ import annotations
 
@@ -17,20 +17,23 @@ if TYPE_CHECKING:
 
 
 class PodRootfs(Serializable):
-    """A tmpfs of one pod at `path`.
+    """A tmpfs of one pod at `path`, with these directories:
 
-    names/: files such as /etc/hosts, a layer over the node's files, and mounted one by one in an image.
-    shm/: the pod's /dev/shm. layers/: its containers' writable layers, where the disk cannot hold them.
-    files: the paths of the files, as a container sees them.
+    names/   files such as /etc/hosts: a layer over the node's files, or mounted one by one in an image.
+    shm/     the pod's /dev/shm.
+    layers/  its containers' writable layers, if the disk cannot hold them.
     """
 
+    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
     STATE_NAME = "Shared"
 
     def __init__(self, name: str, path: str) -> None:
+        # The last component of `path`.
         self.name = name
         self.path = path
+        # The paths of the files in names/, as a container sees them.
         self.files: list[str] = []
-        # Whether containers have the node's /dev/shm instead.
+        # hostIPC: whether containers get the node's /dev/shm instead of the pod's.
         self.host_ipc = False
         # Whether /sys has to show the pod's network devices instead of the node's.
         self.own_network = False
@@ -63,23 +66,25 @@ class PodRootfs(Serializable):
         return self
 
     def files_of_images(self) -> dict[str, str]:
-        """The files that the containers of images share, by their path there. Raises: OSError.
+        """Returns the files to mount in an image: the path on the node by the path in the container.
 
-        An image has no names of its own, so in the node's network it gets copies of the node's.
+        A pod in the node's network gets copies of the node's host name and /etc/hosts. Raises: OSError.
         """
-        found = {path: f"{self.path}/names{path}" for path in self.files}
-        for path in () if self.own_network else {"/etc/hostname", "/etc/hosts"} - found.keys():
-            found[path] = f"{self.path}/{os.path.basename(path)}"
-            with contextlib.suppress(FileExistsError), open(found[path], "xb") as copy:
+        sources = {path: f"{self.path}/names{path}" for path in self.files}
+        if self.own_network:
+            return sources
+        for path in {"/etc/hostname", "/etc/hosts"} - sources.keys():
+            sources[path] = f"{self.path}/{os.path.basename(path)}"
+            with contextlib.suppress(FileExistsError), open(sources[path], "xb") as copy:
                 if path == "/etc/hostname":
                     copy.write(os.fsencode(f"{os.uname().nodename}\n"))
                 elif os.path.exists(path):
                     with open(path, "rb") as source:
                         copy.write(source.read())
-        return found
+        return sources
 
     def open_file(self, path: str) -> int:
-        """A descriptor to read and write one of `files`. Raises: OSError."""
+        """Returns a file descriptor to read and write one of `files`. Raises: OSError."""
         return os.open(f"{self.path}/names{path}", os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
 
     def remove(self) -> None:

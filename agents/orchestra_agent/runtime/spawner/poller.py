@@ -1,4 +1,4 @@
-"""The spawner's event loop: one epoll, and a handler for each descriptor in it."""
+"""The core of the spawner's event loop: one epoll, and a handler for each file descriptor in it."""
 
 from __future__ import annotations
 
@@ -15,36 +15,36 @@ class Poller:
         self._edge_triggered: set[int] = set()
 
     def fileno(self) -> int:
-        """The epoll's descriptor."""
+        """Returns the file descriptor of the epoll."""
         return self._epoll.fileno()
 
     def watch(self, fd: int, handler: Callable[[], None], events: int = select.EPOLLIN) -> None:
-        """Calls the handler at each of these events, and when the other end is closed."""
+        """Calls the handler at each of these events, and when the peer has closed the pipe or socket."""
         self._handlers[fd] = handler
         self._epoll.register(fd, events)
 
     def watch_writable(self, fd: int, wanted: bool) -> None:
-        """Whether the handler is also called when there is room to write."""
+        """Sets whether the handler is also called when there is room to write."""
         self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
 
-    def watch_edges(self, fd: int, wanted: bool) -> None:
-        """Whether the handler is called only at news, and not all the time that the other end is closed."""
+    def set_edge_triggered(self, fd: int, wanted: bool) -> None:
+        """Sets whether the descriptor is edge-triggered, so that a closed peer is not reported constantly."""
         if wanted != (fd in self._edge_triggered):
             self._edge_triggered ^= {fd}
             self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLET if wanted else 0))
 
     def forget(self, fd: int) -> None:
-        """Stops watching; has to come before the descriptor is closed. May be repeated."""
+        """Stops watching a descriptor. Call this before closing it. May be called again."""
         if self._handlers.pop(fd, None) is not None:
             self._edge_triggered.discard(fd)
             self._epoll.unregister(fd)
 
     def wait(self, seconds: float | None) -> bool:
-        """Waits for events, at most so long, and calls their handlers. False if the time was up."""
-        found = self._epoll.poll(seconds)
-        for fd, _ in found:
-            # An earlier handler may have stopped watching this one.
+        """Waits up to `seconds` for events, and calls their handlers. Returns False if there were none."""
+        events = self._epoll.poll(seconds)
+        for fd, _ in events:
+            # An earlier handler may have stopped watching this descriptor.
             handler = self._handlers.get(fd)
             if handler is not None:
                 handler()
-        return bool(found)
+        return bool(events)

@@ -1,23 +1,24 @@
-"""Forks the next container's process before anybody asks for the container.
+"""Forks the next container's process before the agent requests the container, to shorten its start.
 
 The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
-/sys and masked files. The preforked process does that, then waits for the container's request. A container
-that needs something else, or comes too soon, is forked in the ordinary way.
+/sys and masked files. The preforked process does that, then waits for its configuration from its parent, the
+spawner. A container that needs something else, or comes too soon, is forked in the ordinary way.
 
-An image's program is PID 1 of its namespace, and any other program has a pause process before it. So there is
-a process for each of these two kinds that the node runs, and a batch of them while many pods start.
+There are two kinds: an image's program is PID 1 of its namespace, and any other program has a pause process
+as PID 1. One process of each kind that the node uses is kept ready, or a batch while many pods start.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import marshal
 import os
 import signal
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
-from orchestra_agent.runtime.spawner import child, syscalls
+from orchestra_agent.runtime.spawner import child, defaults, syscalls
 from orchestra_agent.runtime.spawner.code_pages import take_page_faults
 from orchestra_agent.runtime.spawner.descriptors import close_all, close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
@@ -26,11 +27,12 @@ from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
 
-# A socket takes a message of this size at once, without waiting for the reader.
+# The socket accepts a message of this size at once, without waiting for the reader.
 _MESSAGE_MAX = 1 << 16
 _DESCRIPTORS_MAX = 64
+# The most processes of one kind that are kept ready.
 _BATCH_MAX = 8
 
 
@@ -38,26 +40,31 @@ class PreforkedProcesses:
     """The preforked processes for images, and those for all other containers."""
 
     def __init__(self) -> None:
+        # The slots of each kind that has been used, by `for_image`.
         self._by_kind: dict[bool, list[PreforkedProcess]] = {}
 
     def _all(self) -> list[PreforkedProcess]:
-        return [each for found in self._by_kind.values() for each in found]
+        return [each for slots in self._by_kind.values() for each in slots]
 
     @property
-    def exist(self) -> bool:
+    def has_any(self) -> bool:
         """Whether a process waits for a container."""
         return any(each.pid for each in self._all())
 
     def of_kind(self, *, for_image: bool) -> PreforkedProcess:
-        """Returns the process for a container, and from now on keeps one of this kind."""
+        """Returns a slot with a process of this kind, or else an empty one. Marks the kind as in use."""
         if for_image not in self._by_kind:
             self._by_kind[for_image] = [PreforkedProcess(for_image=for_image) for _ in range(_BATCH_MAX)]
-        found = self._by_kind[for_image]
-        return next((each for each in found if each.pid), found[0])
+        slots = self._by_kind[for_image]
+        return next((each for each in slots if each.pid), slots[0])
 
     def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool) -> None:
-        """Forks one of each kind that has none. has_time: no container is about to start. Raises: OSError."""
-        wanted = [self.of_kind(for_image=kind) for kind in list(self._by_kind) or [False]]
+        """Forks a process of each kind in use that has none. Raises: OSError.
+
+        `has_time` means that no container is about to start, so that page faults can be taken in advance too.
+        """
+        kinds = list(self._by_kind) or [False]
+        wanted = [self.of_kind(for_image=for_image) for for_image in kinds]
         missing = [each for each in wanted if not each.pid]
         for each in missing:
             each.fork(pid_namespaces, node, has_time=has_time)
@@ -76,7 +83,7 @@ class PreforkedProcesses:
             each.fork(pid_namespaces, node)
 
     def join_groups(self) -> None:
-        """Tells the process that became a container that its control groups exist."""
+        """Signals the process that has just become a container that its cgroups exist."""
         for each in self._all():
             each.join_groups()
 
@@ -86,30 +93,35 @@ class PreforkedProcesses:
             each.reaped(pid)
 
     def end(self) -> None:
-        """Ends them all."""
+        """Kills all preforked processes."""
         for each in self._all():
             each.end()
 
 
 class PreforkedProcess:
-    """At most one process. pid: 0 without one. pause_pid: PID 1 of its namespace, 0 if it is that itself."""
+    """A slot for one preforked process."""
 
     def __init__(self, *, for_image: bool) -> None:
         self._for_image = for_image
-        self.pid = self.pause_pid = 0
+        # 0 while the slot is empty.
+        self.pid = 0
+        # The pause process of its PID namespace; 0 if the preforked process is PID 1 itself.
+        self.pause_pid = 0
+        # The connection to the process. Between `start` and `join_groups` it is open although `pid` is 0.
         self._socket: socket.socket | None = None
-        # The node's mounts when it was forked. An image shows none of them.
+        # The node's mounts at the time of the fork. They do not matter for an image, which shows none of
+        # them.
         self._host_mounts: list[str] = []
 
     def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool = False) -> None:
-        """Forks it, if there is none. has_time: no container is about to start. Raises: OSError."""
+        """Forks the process, if the slot is empty. See `PreforkedProcesses.fork`. Raises: OSError."""
         if self.pid:
             return
         node.share()
         if not self._for_image:
             node.read_mounts()
         self._host_mounts = node.host_mounts
-        self._socket, its_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
             self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
@@ -117,7 +129,7 @@ class PreforkedProcess:
                 with pid_namespaces.entered(namespace):
                     self.pid = os.fork()
                     if self.pid == 0:
-                        _wait(its_socket, node, for_image=self._for_image, has_time=has_time)
+                        _wait_and_run(child_socket, node, for_image=self._for_image, has_time=has_time)
             finally:
                 if namespace >= 0:
                     os.close(namespace)
@@ -125,32 +137,35 @@ class PreforkedProcess:
             self.end()
             raise
         finally:
-            its_socket.close()
+            child_socket.close()
 
     def start(
         self,
-        request: Mapping[str, Any],
+        config: ProcessConfig,
         tags: tuple[int, int],
         namespaces: Sequence[tuple[int, int]],
         node: NodeRootfs,
         pod: PodRootfs,
         tmpfs: Sequence[str],
         stdio: tuple[int, int, int],
-        status: int,
+        status_fd: int,
     ) -> tuple[int, int]:
-        """Makes it a container, as child.run does; (pid, pause_pid).
+        """Makes the process call `child.run`. Returns its pid and that of its pause process.
 
-        tags: for the process and for its pause process. tmpfs: the pod's memory volumes. They are mounted in
-        the spawner's mount namespace, which the process has left. It waits for `join_groups` before it joins
-        its control groups. Raises: OSError when there is no such process, or the request does not fit.
+        `tags` are for these two processes (see `process_tags`). `tmpfs` lists the pod's volumes in memory,
+        which are passed as descriptors, because they were mounted after the process left the spawner's mount
+        namespace. The process waits for `join_groups` before it joins its cgroups.
+
+        Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """
         if self._socket is None:
-            raise ProcessLookupError(3, "no process was forked ahead")
+            raise ProcessLookupError(errno.ESRCH, "no process was forked ahead")
         if not self._for_image and self._host_mounts != node.host_mounts:
             self.end()
-            raise ProcessLookupError(3, "the node's mounts have changed since")
+            raise ProcessLookupError(errno.ESRCH, "the node's mounts have changed since")
+        # `_wait_and_run` unpacks the message and the descriptors in this order.
         message = (
-            request,
+            config,
             tags[0],
             [kind for _, kind in namespaces],
             pod.state(),
@@ -158,9 +173,9 @@ class PreforkedProcess:
             stdio[0] >= 0,
         )
         data = marshal.dumps(message)  # type: ignore[arg-type]
-        fds = [status, *(fd for fd in stdio if fd >= 0), *(fd for fd, _ in namespaces)]
+        fds = [status_fd, *(fd for fd in stdio if fd >= 0), *(fd for fd, _ in namespaces)]
         if len(data) > _MESSAGE_MAX or len(fds) + len(tmpfs) > _DESCRIPTORS_MAX:
-            raise OSError(7, "the request is too long for a preforked process")
+            raise OSError(errno.E2BIG, "the request is too long for a preforked process")
         mounts: list[int] = []
         try:
             for path in tmpfs:
@@ -168,15 +183,16 @@ class PreforkedProcess:
             socket.send_fds(self._socket, [data], [*fds, *mounts])
         finally:
             close_all(mounts)
-        # If it has ended meanwhile, the container's exit reports that.
+        # If the pause process has ended meanwhile, the container's exit reports that.
         with contextlib.suppress(ProcessLookupError):
             if self.pause_pid:
                 PidNamespaces.set_tag(self.pause_pid, tags[1])
-        found, self.pid, self.pause_pid = (self.pid, self.pause_pid), 0, 0
-        return found
+        pids = (self.pid, self.pause_pid)
+        self.pid = self.pause_pid = 0
+        return pids
 
     def join_groups(self) -> None:
-        """Tells the process that became a container that its control groups exist."""
+        """Signals the process, if it has just become a container, that its cgroups exist."""
         if self._socket is not None and not self.pid:
             with contextlib.suppress(OSError):
                 self._socket.send(b"+")
@@ -196,21 +212,22 @@ class PreforkedProcess:
             self.end()
 
     def end(self) -> None:
-        """Ends the process, also one that became a container and still waits for `join_groups`."""
-        if first := self.pause_pid or self.pid:
-            # The kernel kills everything in its namespace.
-            os.kill(first, signal.SIGKILL)
+        """Kills the process. One that has become a container but still waits for `join_groups` exits."""
+        if pid_1 := self.pause_pid or self.pid:
+            # The kernel kills everything else in its namespace.
+            os.kill(pid_1, signal.SIGKILL)
         self._forget()
 
 
-def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time: bool) -> None:
-    """Waits for a container's request and becomes that container. Never returns."""
+def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time: bool) -> None:
+    """Runs in the preforked process: waits for a configuration and becomes that container. Never returns."""
     try:
         # Copies of other containers' pipes would keep them open.
         close_others(spawner.fileno())
+        # An error in the first steps is reported once there is a container to report it for.
         failed: list[OSError] = []
         try:
-            child.begin(node, {"base": "image" if for_image else "node"})
+            child.begin(node, {**defaults.blank_config(), "base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)
         if has_time:
@@ -220,11 +237,14 @@ def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time
             for fd in fds:
                 # Before Python 3.12 recv_fds ignores MSG_CMSG_CLOEXEC.
                 os.set_inheritable(fd, False)
-            request, tag, kinds, pod, tmpfs, has_stdin = marshal.loads(data)
-            status, *fds = fds
+            received_config, tag, kinds, pod, tmpfs, has_stdin = marshal.loads(data)
+            config: ProcessConfig = received_config
+            config["cgroup_files"] = _once_created(spawner, config["cgroup_files"])
+            status_fd, *fds = fds
             stdin = fds.pop(0) if has_stdin else -1
             stdout, stderr, *fds = fds
-            namespaces, mounts = fds[: len(kinds)], fds[len(kinds) :]
+            namespaces = fds[: len(kinds)]
+            mounts = fds[len(kinds) :]
 
             def begin(*_: object) -> None:
                 for error in failed:
@@ -233,22 +253,22 @@ def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time
                     syscalls.attach_mount(fd, path)
 
             child.run(
-                {**request, "cgroup_files": _when_made(spawner, request["cgroup_files"])},
+                config,
                 tag=tag,
                 namespaces=list(zip(namespaces, kinds, strict=True)),
                 node=node,
                 pod=PodRootfs.restored(pod),
-                enter=-1,
+                mount_namespace=-1,
                 stdio=(stdin, stdout, stderr),
-                status=status,
+                status_fd=status_fd,
                 begin=begin,
             )
     finally:
         os._exit(child.EXIT_NOT_STARTED)
 
 
-def _when_made(spawner: socket.socket, cgroup_files: Sequence[str]) -> Iterator[str]:
-    """The files to join the control groups by, once the spawner has made these."""
+def _once_created(spawner: socket.socket, cgroup_files: Iterable[str]) -> Iterator[str]:
+    """Yields the files for joining the container's cgroups, once the spawner has created these."""
     if not spawner.recv(1):
-        raise ProcessLookupError(3, "the container's control groups could not be made")
+        raise ProcessLookupError(errno.ESRCH, "the container's control groups could not be made")
     yield from cgroup_files

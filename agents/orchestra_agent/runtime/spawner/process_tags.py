@@ -1,11 +1,12 @@
-"""Finds every process of a container, even after setsid or a double fork.
+"""Finds every process of a container without cgroups, even after setsid or a double fork.
 
-Each container has a tag: the node's random number and a counter. The tag is stored in the resource limit
-RLIMIT_LOCKS, which the kernel ignores since Linux 2.4.25, which fork and exec pass on, and which any process
-may lower. So what a dead spawner left is told from everything else on the machine.
+Each container has a "tag", which consists of the "node tag" (a random number for the node) and a counter. It
+is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since Linux 2.4.25, which fork and exec
+pass on, and which any process may lower. So the processes that a dead spawner (the parent of all containers)
+has left can be distinguished from everything else on the machine.
 
-The hard limit holds the node's part, the soft limit the counter. Both stay below 2^31 - 1, which some 32-bit
-kernels take for `unlimited`. Containers that 0.3.0 started have the whole tag as both limits.
+The hard limit holds the "node mark", which is the node tag reduced to fit, and the soft limit holds the
+counter. A "mark" is both limits in one number: as much of a tag as can be read back from a process.
 
 Source: getrlimit(2), RLIMIT_LOCKS; the kernel's asm/resource.h, RLIM_INFINITY.
 """
@@ -18,42 +19,46 @@ from collections.abc import Iterator
 from orchestra_agent.runtime.spawner import syscalls
 
 RLIMIT_LOCKS = 10
+# A tag is `node_tag << COUNTER_BITS | counter`.
 COUNTER_BITS = 22
-_COUNTS = 1 << COUNTER_BITS
+_COUNTER_RANGE = 1 << COUNTER_BITS
 _NODE_BITS = 40
-# How many hard limits there are above every soft one.
-_NODE_MARKS = (1 << 31) - 2 - _COUNTS
+# The number of node marks. They lie above every counter, because a hard limit cannot be below the soft one,
+# and below 2^31 - 1, which some 32-bit kernels take for `unlimited`.
+_NODE_MARKS = (1 << 31) - 2 - _COUNTER_RANGE
 
 
 def new_node_tag() -> int:
-    """A random node part that this process may set: below its own hard limit."""
+    """Returns a random node tag whose mark this process may set, which means below its own hard limit."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     top = 1 << _NODE_BITS
     if hard != resource.RLIM_INFINITY:
-        top = min(top, hard - _COUNTS)
+        top = min(top, hard - _COUNTER_RANGE)
     return 1 + int.from_bytes(os.urandom(8), "big") % max(1, top - 1)
 
 
 def _node_mark(node_tag: int) -> int:
-    return _COUNTS + node_tag % _NODE_MARKS
+    return _COUNTER_RANGE + node_tag % _NODE_MARKS
 
 
 def limits_of(tag: int) -> tuple[int, int]:
-    """The soft and hard limit that stand for a tag."""
-    return tag % _COUNTS, _node_mark(tag >> COUNTER_BITS)
+    """Returns the soft and the hard limit that store a tag."""
+    return tag % _COUNTER_RANGE, _node_mark(tag >> COUNTER_BITS)
 
 
 def mark_of(tag: int) -> int:
-    """A tag as `tagged` reports it: the hard limit and the soft one in one number."""
+    """Returns the mark that `tagged_processes` reports for a process with this tag."""
     counter, node = limits_of(tag)
     return node << COUNTER_BITS | counter
 
 
 def mark_from(soft: int, hard: int) -> int:
-    """The mark of a process with these limits, 0 for a process without a tag."""
-    if soft == hard > _COUNTS:
+    """Returns the mark of a process with these limits, or 0 for a process without a tag."""
+    if soft == hard > _COUNTER_RANGE:
+        # Containers that version 0.3.0 has started have the whole tag as both limits.
         return mark_of(hard)
-    return hard << COUNTER_BITS | soft if 0 <= soft < _COUNTS <= hard < _COUNTS + _NODE_MARKS else 0
+    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARKS
+    return hard << COUNTER_BITS | soft if is_tag else 0
 
 
 def set_tag(tag: int) -> None:
@@ -62,33 +67,37 @@ def set_tag(tag: int) -> None:
 
 
 def mark_spawner(node_tag: int) -> None:
-    """Marks this process as the node's spawner, by the soft limit alone, which children may raise."""
+    """Marks this process as the node's spawner, by the node mark in its soft limit only."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (_node_mark(node_tag), hard))
 
 
 def tag_as_relay(is_relay: bool) -> None:
-    """Marks an agent, by the soft limit alone, or takes the mark off its child.
+    """Marks this process as an agent by a soft limit of 0, or with False removes that from an agent's child.
 
-    An agent opens connections for others: port-forward, node ports, probes. A master on the same machine must
-    not take those for its owner's, and trusts no process with a tag.
+    An agent relays connections for others: port-forward, node ports, probes. A master on the same machine
+    must not mistake those for connections of the user who owns it, so it trusts no process with a lowered
+    limit.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
 
 
 def spawners(node_tag: int) -> list[int]:
-    """The node's spawner, and its children that are no container yet."""
-    mark = _node_mark(node_tag)
-    found = []
+    """Returns the pids of the node's spawner, and of its children that are not containers yet."""
+    node_mark = _node_mark(node_tag)
+    pids = []
     for name in os.listdir("/proc"):
-        if name.isdigit() and (limits := _limits(int(name)))[0] == mark != limits[1] and _alive(int(name)):
-            found.append(int(name))
-    return found
+        if name.isdigit():
+            pid = int(name)
+            soft, hard = _limits(pid)
+            if soft == node_mark and hard != node_mark and _is_alive(pid):
+                pids.append(pid)
+    return pids
 
 
 def _limits(pid: int) -> tuple[int, int]:
-    """A process's soft and hard limit; -1 for unlimited, and for a process that has ended."""
+    """Returns a process's soft and hard limit; -1 for unlimited, and for a process that has ended."""
     try:
         return resource.prlimit(pid, RLIMIT_LOCKS)
     except PermissionError:
@@ -106,7 +115,7 @@ def _limits(pid: int) -> tuple[int, int]:
     return -1, -1
 
 
-def _alive(pid: int) -> bool:
+def _is_alive(pid: int) -> bool:
     """Whether a process exists and is no zombie."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as stat:
@@ -116,38 +125,41 @@ def _alive(pid: int) -> bool:
     return state not in (b"Z", b"X")
 
 
-def tagged() -> Iterator[tuple[int, int]]:
-    """(pid, mark) of every living process with a tag."""
+def tagged_processes() -> Iterator[tuple[int, int]]:
+    """Yields (pid, mark) of every running process that has a tag."""
     for name in os.listdir("/proc"):
         if name.isdigit():
             pid = int(name)
             mark = mark_from(*_limits(pid))
-            if mark and _alive(pid):
+            if mark and _is_alive(pid):
                 yield pid, mark
 
 
 def members(tag: int) -> list[int]:
-    """The living processes of one container."""
+    """Returns the pids of the running processes of one container."""
     wanted = mark_of(tag)
-    return [pid for pid, mark in tagged() if mark == wanted]
+    return [pid for pid, mark in tagged_processes() if mark == wanted]
 
 
 def leftovers(node_tag: int) -> list[int]:
-    """The living processes of every container of one node."""
+    """Returns the pids of the running processes of all containers of one node."""
     node = _node_mark(node_tag)
-    return [pid for pid, mark in tagged() if mark >> COUNTER_BITS == node]
+    return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node]
 
 
 def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
-    """Signals a process if it still has the tag or its node's part: the pid may have been reused."""
+    """Signals a process after checking that its pid has not been reused.
+
+    `tag` is a container's tag, or a node tag, which matches all of the node's containers and its spawner.
+    """
     try:
         fd = syscalls.pidfd_open(pid)
     except OSError:
         return
     try:
-        limits, node = _limits(pid), _node_mark(tag)
-        mark = mark_from(*limits)
-        if mark == mark_of(tag) or node in (mark >> COUNTER_BITS, limits[0]):
+        soft, hard = _limits(pid)
+        mark = mark_from(soft, hard)
+        if mark == mark_of(tag) or _node_mark(tag) in (mark >> COUNTER_BITS, soft):
             syscalls.pidfd_send_signal(fd, number)
     except OSError:
         pass
@@ -156,19 +168,19 @@ def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
 
 
 def usage(pid: int) -> tuple[int, int, int]:
-    """(cpu milliseconds, resident bytes, 1) of one process; zeros if it has ended."""
+    """Returns (CPU milliseconds, resident bytes, 1 as its count) of one process; zeros if it has ended."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
     except OSError:
         return 0, 0, 0
-    # With the time of the children that it has waited for, which may never have been seen alive.
+    # utime, stime, cutime and cstime. The last two cover reaped children, which no poll may ever have seen.
     ticks = sum(map(int, fields[11:15]))
     return ticks * 1000 // os.sysconf("SC_CLK_TCK"), int(fields[21]) * os.sysconf("SC_PAGE_SIZE"), 1
 
 
 def session_of(pid: int) -> int:
-    """The id of a process's session, 0 if the process has ended."""
+    """Returns the id of a process's session, or 0 if the process has ended."""
     try:
         return os.getsid(pid)
     except OSError:
@@ -176,7 +188,7 @@ def session_of(pid: int) -> int:
 
 
 def program_of(pid: int) -> str:
-    """The short name of a process's program, "" if it has ended."""
+    """Returns the short name of a process's program, or "" if it has ended."""
     try:
         with open(f"/proc/{pid}/comm", "rb") as name:
             return name.read().decode(errors="replace").strip()
@@ -185,7 +197,7 @@ def program_of(pid: int) -> str:
 
 
 def signal_session(session: int, tag: int, number: int) -> bool:
-    """Signals a command in a container, and what it started: one session. Whether any process was left."""
+    """Signals the processes of one session in a container. Returns whether there were any."""
     found_any = False
     for pid in members(tag):
         if session_of(pid) == session:

@@ -1,7 +1,7 @@
-"""Replaces the spawner's code by another version's, in the same process: containers notice nothing.
+"""Upgrades the spawner, the parent of all containers, in place: its process executes another version's code.
 
-execve(2) keeps the process, and with it its children, namespaces and descriptors. The state travels as text
-(see `state`) in a file in memory.
+execve(2) keeps the process, and with it its children, namespaces and file descriptors, so containers notice
+nothing. The spawner's state is passed as text (see `state`) in a memfd.
 """
 
 from __future__ import annotations
@@ -13,47 +13,48 @@ import sys
 from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import open_descriptors
 
-# The spawner ignores these; a stray one must not end every container. SIGTERM has a meaning (see Spawner).
+# The spawner ignores these, because a stray signal must not end every container. `daemon` handles SIGTERM.
 IGNORED_SIGNALS = (
     signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM, signal.SIGUSR1, signal.SIGUSR2,
     signal.SIGVTALRM, signal.SIGPROF, signal.SIGIO, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
 )  # fmt: skip
+# The timeout for the trial run of the new version.
 _REHEARSAL_S = 20.0
 _CHUNK = 1 << 20
 
 
 def reexec(program: list[str], state: str, own: set[int]) -> None:
-    """Runs another version's program in this process. own: descriptors that the next version does not get.
+    """Executes another version's command line in this process. The descriptors in `own` are not passed on.
 
-    A child process first tries whether that version can read the state. Returns only by an error.
-    Raises: OSError with the reason.
+    A child process first checks that the other version can read the state. This function never returns.
+    Raises: OSError with the reason, and the old version then keeps running.
     """
-    file = syscalls.memfd_create("orchestra-spawner-state")
+    state_fd = syscalls.memfd_create("orchestra-spawner-state")
     try:
         data = memoryview(state.encode())
         while data:
-            data = data[os.write(file, data[:_CHUNK]) :]
-        kept = [fd for fd in open_descriptors() if fd not in own]
-        _rehearse([*program, "rehearse", str(file)], kept)
-        for fd in kept:
+            data = data[os.write(state_fd, data[:_CHUNK]) :]
+        inherited = [fd for fd in open_descriptors() if fd not in own]
+        _rehearse([*program, "rehearse", str(state_fd)], inherited)
+        for fd in inherited:
             os.set_inheritable(fd, True)
         # execve resets handlers to the default, which would end the process; ignored signals stay ignored.
-        before = {
+        handlers = {
             number: signal.signal(number, signal.SIG_IGN) for number in (*IGNORED_SIGNALS, signal.SIGTERM)
         }
         try:
             sys.stdout.flush()
-            os.execv(program[0], [*program, "resume", str(file)])
+            os.execv(program[0], [*program, "resume", str(state_fd)])
         finally:
-            for fd in kept:
+            for fd in inherited:
                 os.set_inheritable(fd, False)
-            for number, handler in before.items():
+            for number, handler in handlers.items():
                 signal.signal(number, handler)
     finally:
-        os.close(file)
+        os.close(state_fd)
 
 
-def _rehearse(program: list[str], kept: list[int]) -> None:
+def _rehearse(program: list[str], inherited: list[int]) -> None:
     """Tries the new code in a child process, before the spawner replaces itself with it.
 
     Raises: OSError when the program fails, or takes longer than 20 s.
@@ -61,7 +62,7 @@ def _rehearse(program: list[str], kept: list[int]) -> None:
     pid = os.fork()
     if pid == 0:
         try:
-            for fd in kept:
+            for fd in inherited:
                 os.set_inheritable(fd, True)
             os.execv(program[0], program)
         finally:
@@ -79,10 +80,10 @@ def _rehearse(program: list[str], kept: list[int]) -> None:
         raise OSError(8, f"the newer spawner cannot take over (it ended with {status}): see spawner.log")
 
 
-def read_state(file: int) -> str:
-    """The state that the version before has written."""
-    os.lseek(file, 0, os.SEEK_SET)
+def read_state(fd: int) -> str:
+    """Returns the state that the previous version has written to this file descriptor."""
+    os.lseek(fd, 0, os.SEEK_SET)
     pieces = []
-    while piece := os.read(file, _CHUNK):
+    while piece := os.read(fd, _CHUNK):
         pieces.append(piece)
     return b"".join(pieces).decode()

@@ -1,14 +1,20 @@
-"""A container's root file system, made in its own mount namespace between fork and exec.
+"""Builds a container's root file system in its own mount namespace, between fork and exec.
 
 Its base is an image, or the node's files with the host's other file systems (read-only). On top come /proc of
-its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes; `image_mounts` has these for an
-image. Order of calls: `stage`, `build`, `show_control_groups`, `enter`, `make_read_only`.
+its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
+in a scratch directory, possibly before the container is known, and to move it into the root later.
+
+`child` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order.
 """
+
+# The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
+# (the node's files without an overlay) or "programs" (an empty root with a few of the node's paths). A
+# container is `confined` if Pod Security applies to it.
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from orchestra_agent.runtime.spawner import (
     cgroup_view,
@@ -21,168 +27,175 @@ from orchestra_agent.runtime.spawner import (
     volume_mounts,
     volume_sources,
 )
+from orchestra_agent.runtime.spawner.defaults import security_of
 from orchestra_agent.runtime.spawner.devices import (
-    TERMINALS,
+    DEVPTS_OPTIONS,
     bind_device,
     mount_dev,
     mount_message_queues,
     node_devices,
 )
-from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, NodeRootfs, mask
+from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE_DIRECTORIES, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.syscalls import (
     MS_BIND,
-    MS_HARMLESS,
     MS_MOVE,
     MS_NODEV,
     MS_NOEXEC,
     MS_NOSUID,
+    MS_NOSUID_NODEV_NOEXEC,
     MS_RDONLY,
     MS_REC,
     MS_REMOUNT,
     MS_SLAVE,
     mount,
 )
-from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import MountSpec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
 
 # Below NodeRootfs.directory: mounts that `stage` makes and `build` moves into the root.
 _STAGE = "stage"
 _STAGED = ("/proc", "/sys", "/dev/pts")
 
 
-def stage(node: NodeRootfs, request: Mapping[str, Any]) -> None:
-    """Enters a new mount namespace, and mounts what does not depend on the pod. Raises: OSError."""
+def stage(node: NodeRootfs, config: ProcessConfig) -> None:
+    """Enters a new mount namespace, and stages the mounts that do not depend on the pod. Raises: OSError."""
     syscalls.unshare(syscalls.CLONE_NEWNS)
-    # Mounts of pods still appear here; mounts made here stay here.
+    # The parent's mounts for pods still propagate to this namespace, and mounts made here stay here.
     mount("", "/", "", MS_SLAVE | MS_REC)
-    at = f"{node.directory}/{_STAGE}"
-    security = request.get("security") or {}
+    staging = f"{node.directory}/{_STAGE}"
+    security = security_of(config)
     for path in _STAGED:
-        os.makedirs(at + path, exist_ok=True)
-    mount("proc", f"{at}/proc", "proc", MS_HARMLESS)
-    if _is_image(request):
+        os.makedirs(staging + path, exist_ok=True)
+    mount("proc", f"{staging}/proc", "proc", MS_NOSUID_NODEV_NOEXEC)
+    if _is_image(config):
         image_mounts.stage(node)
     else:
-        mount("/sys" if security.get("privileged") else node.sysfs, f"{at}/sys", "", MS_BIND | MS_REC)
-        mount("devpts", f"{at}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, TERMINALS)
+        mount("/sys" if security["privileged"] else node.sysfs, f"{staging}/sys", "", MS_BIND | MS_REC)
+        mount("devpts", f"{staging}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, DEVPTS_OPTIONS)
         _stage_host_mounts(node)
-    if security.get("unmasked"):
+    if security["unmasked"]:
         return
     for path in node.read_only:
-        mount(at + path, at + path, "", MS_BIND | MS_REC)
-        mount("", at + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_HARMLESS)
+        mount(staging + path, staging + path, "", MS_BIND | MS_REC)
+        mount("", staging + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
     for path in node.masked:
         if path.startswith("/proc/"):
-            mask(at + path)
+            mask(staging + path)
 
 
-def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[tuple[int, VolumeMount]]:
-    """Mounts the root at `node.mount_point`; the opened volumes, for `enter`. Raises: OSError."""
-    at = node.mount_point
-    if _is_image(request):
-        image_rootfs.mount_image(node, request["layers"], _upper(pod, request, node.image_upper_in_memory))
-        if request.get("no_devices_in_volumes"):
-            syscalls.restrict_mounts(at, at, MS_NODEV)
-        mount(f"{node.directory}/{_STAGE}/proc", f"{at}/proc", "", MS_MOVE)
-        wanted = image_mounts.mount_all(node, pod, request)
+def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple[int, MountSpec]]:
+    """Mounts the root at `node.mount_point`. Returns the opened volumes, for `enter`. Raises: OSError."""
+    root = node.mount_point
+    if _is_image(config):
+        image_rootfs.mount_image(
+            node, config["layers"], _upper_directory(pod, config, node.image_upper_in_memory)
+        )
+        if config["no_devices_in_volumes"]:
+            syscalls.restrict_mounts(root, root, MS_NODEV)
+        mount(f"{node.directory}/{_STAGE}/proc", f"{root}/proc", "", MS_MOVE)
+        volumes = image_mounts.mount_all(node, pod, config)
     else:
-        wanted = _build_on_node(node, pod, request)
+        volumes = _build_on_node(node, pod, config)
     if os.isatty(0):
-        # The terminal belongs to another devpts than the container's: ttyname(3) finds it as /dev/console.
-        bind_device(at, os.ttyname(0), "/dev/console")
-    wanted += volume_sources.requested(request)
-    if request.get("image_volumes"):
-        wanted += image_volumes.make(request, _upper(pod, request, node.image_upper_in_memory), wanted)
-    # Opened now, because their paths are those of the host's root.
-    return volume_sources.open_sources(wanted)
+        # The terminal is not in the container's devpts, so this lets ttyname(3) find it as /dev/console.
+        bind_device(root, os.ttyname(0), "/dev/console")
+    volumes += volume_sources.requested(config)
+    if config["image_volumes"]:
+        volumes += image_volumes.make(
+            config, _upper_directory(pod, config, node.image_upper_in_memory), volumes
+        )
+    # The sources are opened now, because their paths are only valid below the host's root.
+    return volume_sources.open_sources(volumes)
 
 
-def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[VolumeMount]:
-    """Mounts a root of the node's files or programs. Returns what is to be mounted among the volumes."""
-    at = node.mount_point
-    security = request.get("security") or {}
-    names = f"{pod.path}/names"
-    layers = request.get("layers", ())
-    wanted = []
-    if request.get("base") == "programs":
-        image_rootfs.mount_empty(node, names, _upper(pod, request, node.image_upper_in_memory))
-        confined_rootfs.show_programs(node, request["shown"])
+def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[MountSpec]:
+    """Mounts a root that is not an image's. Returns further mounts to make together with the volumes."""
+    root = node.mount_point
+    security = security_of(config)
+    pod_layer = f"{pod.path}/names"
+    layers = config["layers"]
+    volumes = []
+    if config["base"] == "programs":
+        image_rootfs.mount_empty(node, pod_layer, _upper_directory(pod, config, node.image_upper_in_memory))
+        confined_rootfs.add_node_paths(node, config["shown"])
     else:
-        _mount_node_files(node, pod, request)
+        _mount_node_files(node, pod, config)
     if layers:
-        upper = _upper(pod, request, node.image_upper_in_memory)
-        wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
-        wanted[-1].flags = MS_NODEV if request.get("no_devices_in_volumes") else 0
+        upper = _upper_directory(pod, config, node.image_upper_in_memory)
+        app = image_rootfs.mount_app(node, layers, upper, security["read_only"])
+        app.flags = MS_NODEV if config["no_devices_in_volumes"] else 0
+        volumes.append(app)
     for path in _STAGED:
         # A confined container gets its own /sys later.
-        if path != "/sys" or not security.get("confined"):
-            mount(f"{node.directory}/{_STAGE}{path}", at + path, "", MS_MOVE)
-    if pod.own_network and not security.get("confined"):
-        _show_own_devices(node, at)
-    mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{at}/dev/shm", "", MS_BIND)
-    mount_message_queues(at, host_ipc=pod.host_ipc)
-    devices = node_devices() if security.get("privileged") else security.get("devices", ())
+        if path != "/sys" or not security["confined"]:
+            mount(f"{node.directory}/{_STAGE}{path}", root + path, "", MS_MOVE)
+    if pod.own_network and not security["confined"]:
+        _mount_pod_network_devices(node, root)
+    mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{root}/dev/shm", "", MS_BIND)
+    mount_message_queues(root, host_ipc=pod.host_ipc)
+    devices = node_devices() if security["privileged"] else security["devices"]
     for path in devices:
-        bind_device(at, path, path)
-    if not _is_overlay(node, request):
-        wanted += [VolumeMount(names + path, path, False, names) for path in pod.files]
-    return wanted
+        bind_device(root, path, path)
+    if not _is_overlay(node, config):
+        volumes += [MountSpec(pod_layer + path, path, False, pod_layer) for path in pod.files]
+    return volumes
 
 
-def show_control_groups(node: NodeRootfs, request: Mapping[str, Any]) -> None:
-    """Mounts what has to wait until this process is in its control groups. Raises: OSError."""
-    if _is_image(request):
-        cgroup_view.show(node.mount_point, request.get("cgroup_view", ([], False)))
-    elif (request.get("security") or {}).get("confined"):
-        confined_rootfs.mount_sys(node, cgroups.group_of(request["container"]))
+def mount_cgroups(node: NodeRootfs, config: ProcessConfig) -> None:
+    """Mounts /sys/fs/cgroup, which has to wait until this process is in its cgroups. Raises: OSError."""
+    if _is_image(config):
+        cgroup_view.mount_view(node.mount_point, config["cgroup_view"])
+    elif security_of(config)["confined"]:
+        confined_rootfs.mount_sys(node, cgroups.group_of(config["container"]))
 
 
-def _is_image(request: Mapping[str, Any]) -> bool:
-    return request.get("base") == "image"
+def _is_image(config: ProcessConfig) -> bool:
+    return config["base"] == "image"
 
 
-def _is_apart(request: Mapping[str, Any]) -> bool:
-    """Whether the root is made as an image's is, and not of the node's `/`."""
-    return request.get("base") in ("image", "programs")
+def _has_own_layers(config: ProcessConfig) -> bool:
+    """Whether the root consists of layers of its own, as opposed to the node's `/`."""
+    return config["base"] in ("image", "programs")
 
 
-def _is_overlay(node: NodeRootfs, request: Mapping[str, Any]) -> bool:
-    return bool(
-        node.image_options if _is_apart(request) else node.overlay_options and request.get("base") != "live"
-    )
+def _is_overlay(node: NodeRootfs, config: ProcessConfig) -> bool:
+    if _has_own_layers(config):
+        return bool(node.image_options)
+    return bool(node.overlay_options) and config["base"] != "live"
 
 
-def _upper(pod: PodRootfs, request: Mapping[str, Any], in_memory: bool) -> str:
-    folder = f"{pod.path}/layers" if in_memory or not request.get("scratch") else request["scratch"]
-    return f"{folder}/{request['container'].partition('/')[2].replace('/', '.')}"
+def _upper_directory(pod: PodRootfs, config: ProcessConfig, in_memory: bool) -> str:
+    """Returns the directory for the container's writable layer, which is named CONTAINER.RUN."""
+    folder = f"{pod.path}/layers" if in_memory or not config["scratch"] else config["scratch"]
+    return f"{folder}/{config['container'].partition('/')[2].replace('/', '.')}"
 
 
-def _mount_node_files(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> None:
-    at = node.mount_point
-    is_overlay = _is_overlay(node, request)
+def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> None:
+    root = node.mount_point
+    is_overlay = _is_overlay(node, config)
     if is_overlay:
-        upper = _upper(pod, request, node.upper_in_memory)
+        upper = _upper_directory(pod, config, node.upper_in_memory)
         make_upper(upper)
-        mount_overlay(at, [f"{pod.path}/names", f"{node.directory}/node", "/"], upper, node.overlay_options)
+        mount_overlay(root, [f"{pod.path}/names", f"{node.directory}/node", "/"], upper, node.overlay_options)
     else:
-        volume_mounts.mirror_read_only("/", at)
-    if not is_overlay or not node.has_layer:
-        _cover_private(node, at)
+        volume_mounts.mirror_read_only("/", root)
+    if not is_overlay or not node.has_node_layer:
+        _cover_private(node, root)
     for path, staged in _host_mounts(node):
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
-        if path in node.programs:
-            os.makedirs(at + path, exist_ok=True)
-        mount(staged, at + path, "", MS_MOVE)
+        if path in node.program_directories:
+            os.makedirs(root + path, exist_ok=True)
+        mount(staged, root + path, "", MS_MOVE)
 
 
-def enter(node: NodeRootfs, volumes: Sequence[tuple[int, VolumeMount]]) -> None:
+def enter(node: NodeRootfs, volumes: Sequence[tuple[int, MountSpec]]) -> None:
     """Makes the built root this process's `/`, and mounts the volumes in it. Raises: OSError."""
     old_root_is_stacked = _pivot(node.mount_point)
     volume_mounts.mount_all(volumes)
@@ -191,33 +204,34 @@ def enter(node: NodeRootfs, volumes: Sequence[tuple[int, VolumeMount]]) -> None:
         syscalls.unmount(".")
 
 
-def make_read_only(node: NodeRootfs, request: Mapping[str, Any]) -> None:
+def make_read_only(node: NodeRootfs, config: ProcessConfig) -> None:
     """Makes the root read-only if the container's securityContext says so. Raises: OSError."""
-    if (request.get("security") or {}).get("read_only"):
-        is_one_mount = _is_overlay(node, request) and (node.has_layer or _is_apart(request))
-        volumes = {item[1].rstrip("/") for item in request.get("mounts", ())}
-        volumes.update(request.get("image_volumes", ()))
-        mounted = [path for path, _ in PRIVATE if not is_one_mount and path not in volumes]
+    if security_of(config)["read_only"]:
+        # Unless the root is one mount, /tmp and /run are mounts of their own, which become read-only too.
+        is_one_mount = _is_overlay(node, config) and (node.has_node_layer or _has_own_layers(config))
+        volumes = {target.rstrip("/") for _, target, *_ in config["mounts"]}
+        volumes.update(config["image_volumes"])
+        mounted = [path for path, _ in PRIVATE_DIRECTORIES if not is_one_mount and path not in volumes]
         # A remount clears the flags that it does not name.
-        kept = MS_NODEV if _is_image(request) and request.get("no_devices_in_volumes") else 0
+        kept_flags = MS_NODEV if _is_image(config) and config["no_devices_in_volumes"] else 0
         for path in ("/", *mounted):
-            mount("", path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | kept)
+            mount("", path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | kept_flags)
 
 
-def _show_own_devices(node: NodeRootfs, at: str) -> None:
-    """A sysfs lists the network devices of the namespace that has mounted it."""
+def _mount_pod_network_devices(node: NodeRootfs, root: str) -> None:
+    """Shows the pod's network devices in /sys. A sysfs lists those of the namespace that has mounted it."""
     staged = f"{node.directory}/{_STAGE}/sys"
-    mount("sysfs", staged, "sysfs", MS_RDONLY | MS_HARMLESS)
+    mount("sysfs", staged, "sysfs", MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
     for path in ("/class/net", "/devices/virtual/net"):
-        mount(staged + path, f"{at}/sys{path}", "", MS_BIND)
+        mount(staged + path, f"{root}/sys{path}", "", MS_BIND)
 
 
-def _pivot(at: str) -> bool:
-    """Makes `at` the root. Whether the old root is mounted over it, still to be unmounted.
+def _pivot(root: str) -> bool:
+    """Makes a directory the root. Returns whether the old root is mounted over it, and must be unmounted.
 
     Source: pivot_root(2), "pivot_root(".", ".")".
     """
-    os.chdir(at)
+    os.chdir(root)
     try:
         syscalls.pivot_root(".", ".")
     except OSError:
@@ -228,12 +242,12 @@ def _pivot(at: str) -> bool:
     return True
 
 
-def _cover_private(node: NodeRootfs, at: str) -> None:
-    """Mounts empty directories over private places, where the node's layer cannot hide them."""
-    for path, mode in (*PRIVATE, *((path, 0o711) for path in node.hidden)):
-        if os.path.isdir(at + path):
-            mount("orchestra", at + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
-    mount_dev(at)
+def _cover_private(node: NodeRootfs, root: str) -> None:
+    """Mounts empty directories over /tmp, /run and hidden paths, if the node's layer does not hide them."""
+    for path, mode in (*PRIVATE_DIRECTORIES, *((path, 0o711) for path in node.hidden)):
+        if os.path.isdir(root + path):
+            mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+    mount_dev(root)
 
 
 def _stage_host_mounts(node: NodeRootfs) -> None:
@@ -259,7 +273,7 @@ def _stage_host_mounts(node: NodeRootfs) -> None:
 
 
 def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
-    """(path on the host, where it is staged). Without overlayfs the root has most of them already."""
-    paths = node.host_mounts if node.overlay_options else node.programs
+    """Returns (path, staging path) of the host's mounts. Without overlayfs, the root has most already."""
+    paths = node.host_mounts if node.overlay_options else node.program_directories
     # Named by the path: a name must not be a directory for one container and a file for another.
     return [(path, f"{node.directory}/{_STAGE}/{path.replace('/', '-')}") for path in paths]

@@ -1,7 +1,8 @@
-"""The default seccomp filter, as BPF instructions. It refuses the calls that container engines refuse too.
+"""Generates the seccomp filter for RuntimeDefault, as BPF. It refuses what Docker and containerd refuse.
 
-Each refused call has a capability that allows it again. Calls that make namespaces need SYS_ADMIN: in a new
-user namespace a process has every capability, and with it reaches much more of the kernel.
+Most refused system calls have a capability that allows them again. Calls that create namespaces need
+SYS_ADMIN, because in a new user namespace a process has every capability, and reaches much more of the
+kernel.
 
 Source: seccomp(2), the kernel's asm/unistd.h of each architecture, the container engines' default profile.
 """
@@ -9,7 +10,10 @@ Source: seccomp(2), the kernel's asm/unistd.h of each architecture, the containe
 import struct
 
 _SYS_ADMIN = 21
-# (the capability that allows the calls, -1 for none; their numbers by architecture).
+# Each entry is (the number of the capability that allows the calls, or -1 for none; the calls' numbers by
+# architecture). The comment above it names the calls. The capabilities are DAC_READ_SEARCH 2, SYS_MODULE 16,
+# SYS_RAWIO 17, SYS_CHROOT 18, SYS_PTRACE 19, SYS_PACCT 20, SYS_BOOT 22, SYS_NICE 23, SYS_TIME 25,
+# SYS_TTY_CONFIG 26 and SYSLOG 34.
 _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # uselib userfaultfd nfsservctl lookup_dcookie io_uring_* add_key request_key keyctl _sysctl sysfs ustat
     (-1, {
@@ -58,7 +62,7 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
-# An image has all of containerd's profile, which refuses these too.
+# A container that runs an image gets all of containerd's profile, which also refuses these.
 _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
     (-1, {
@@ -79,16 +83,17 @@ _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
         "arm": (319, 320, 321, 450),
     }),
 )  # fmt: skip
+# The number of personality(2).
 _PERSONALITY = {"x86_64": 135, "i386": 136, "aarch64": 92, "arm": 136}
-# (AUDIT_ARCH_*, the numbers of clone and socket). clone3 is 435 everywhere.
+# (AUDIT_ARCH_*, the number of clone, the number of socket). clone3 is 435 everywhere.
 _ARCHITECTURES = {
     "x86_64": (0xC000003E, 56, 41),
     "i386": (0x40000003, 120, 359),
     "aarch64": (0xC00000B7, 220, 198),
     "arm": (0x40000028, 120, 281),
 }
-# A 64-bit kernel runs both kinds of program.
-_FAMILIES = {
+# The architectures whose programs each machine runs. A 64-bit kernel also runs 32-bit programs.
+_ARCHITECTURES_BY_MACHINE = {
     "x86_64": ("x86_64", "i386"), "i686": ("i386",), "aarch64": ("aarch64", "arm"),
     "armv8l": ("aarch64", "arm"), "armv7l": ("arm",), "armv6l": ("arm",),
 }  # fmt: skip
@@ -101,11 +106,13 @@ _ALSO_ALLOWED = (
     (_SYS_ADMIN, {"x86_64": 212, "i386": 253, "aarch64": 18, "arm": 249}),
 )
 _CLONE3 = 435
+# On x86_64, the calls from this number on belong to the x32 ABI, and are all refused.
 _X32 = 0x40000000
 # CLONE_NEWNS | NEWCGROUP | NEWUTS | NEWIPC | NEWUSER | NEWPID | NEWNET
 _NEW_NAMESPACES = 0x7E020000
 _EPERM = 1
 _ENOSYS = 38
+# Opcodes of classic BPF.
 _LOAD = 0x20
 _JUMP = 0x05
 _EQUAL = 0x15
@@ -115,17 +122,24 @@ _RETURN = 0x06
 # Offsets in struct seccomp_data: the call's number, the architecture, the low half of the first argument.
 _NUMBER = 0
 _ARCHITECTURE = 4
-_FIRST = 16
+_FIRST_ARGUMENT = 16
 
 
-def _step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
+def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
+    """Encodes 8 bytes of BPF. A comparison skips `yes` instructions if it is true, and otherwise `no`."""
     return struct.pack("=HBBI", code, yes, no, value)
 
 
-_ALLOWED = _step(_RETURN, 0x7FFF0000)
-_REFUSED_CALL = _step(_RETURN, 0x00050000 | _EPERM)
-_NO_SUCH_CALL = _step(_RETURN, 0x00050000 | _ENOSYS)
-_NO_NAMESPACES = _step(_LOAD, _FIRST) + _step(_ANY_BIT, _NEW_NAMESPACES, 0, 1) + _REFUSED_CALL + _ALLOWED
+# The verdicts, each of which is a piece of program: SECCOMP_RET_ALLOW, and SECCOMP_RET_ERRNO with an errno.
+_ALLOWED = _instruction(_RETURN, 0x7FFF0000)
+_REFUSED_CALL = _instruction(_RETURN, 0x00050000 | _EPERM)
+_NO_SUCH_CALL = _instruction(_RETURN, 0x00050000 | _ENOSYS)
+_NO_NAMESPACES = (
+    _instruction(_LOAD, _FIRST_ARGUMENT)
+    + _instruction(_ANY_BIT, _NEW_NAMESPACES, 0, 1)
+    + _REFUSED_CALL
+    + _ALLOWED
+)
 # No network namespace confines these sockets, which lead to a virtual machine's host and to the node.
 _AF_VSOCK = 40
 # These sockets lead to the kernel's ciphers.
@@ -134,65 +148,67 @@ _AF_ALG = 38
 _PERSONALITIES = (0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 
 
-def _by_first(values: tuple[int, ...], answer: bytes, otherwise: bytes) -> bytes:
-    """The instructions that give `answer` to a call whose first argument is one of the values."""
-    tests = (_step(_EQUAL, value, len(values) - index) for index, value in enumerate(values))
-    return _step(_LOAD, _FIRST) + b"".join(tests) + otherwise + answer
+def _match_first_argument(values: tuple[int, ...], verdict: bytes, otherwise: bytes) -> bytes:
+    """Returns instructions that run `verdict` if a call's first argument is one of the values."""
+    tests = (_instruction(_EQUAL, value, len(values) - index) for index, value in enumerate(values))
+    return _instruction(_LOAD, _FIRST_ARGUMENT) + b"".join(tests) + otherwise + verdict
 
 
 def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
-    """The instructions for one architecture: each has its own numbers."""
-    answers = {
+    """Returns the instructions for one architecture, each of which has its own system call numbers."""
+    _, clone_number, socket_number = _ARCHITECTURES[architecture]
+    # The verdict for each system call that is not simply allowed, by its number.
+    verdicts = {
         number: _REFUSED_CALL
-        for capability, found in (*_REFUSED, *(_REFUSED_TO_IMAGES if of_image else ()))
+        for capability, numbers_by_architecture in (*_REFUSED, *(_REFUSED_TO_IMAGES if of_image else ()))
         if capability < 0 or not capabilities >> capability & 1
-        for number in found[architecture]
+        for number in numbers_by_architecture[architecture]
     }
     for capability, numbers in _ALSO_ALLOWED:
         if capabilities >> capability & 1:
-            answers.pop(numbers[architecture], None)
+            verdicts.pop(numbers[architecture], None)
     families = (_AF_VSOCK, _AF_ALG) if of_image else (_AF_VSOCK,)
-    answers[_ARCHITECTURES[architecture][2]] = _by_first(families, _REFUSED_CALL, _ALLOWED)
+    verdicts[socket_number] = _match_first_argument(families, _REFUSED_CALL, _ALLOWED)
     if of_image:
-        answers[_PERSONALITY[architecture]] = _by_first(_PERSONALITIES, _ALLOWED, _REFUSED_CALL)
+        verdicts[_PERSONALITY[architecture]] = _match_first_argument(_PERSONALITIES, _ALLOWED, _REFUSED_CALL)
     if not capabilities >> _SYS_ADMIN & 1:
-        answers[_ARCHITECTURES[architecture][1]] = _NO_NAMESPACES
+        verdicts[clone_number] = _NO_NAMESPACES
         # clone3 passes its flags in memory, which a filter cannot read. On ENOSYS the C library uses clone.
-        answers[_CLONE3] = _NO_SUCH_CALL
+        verdicts[_CLONE3] = _NO_SUCH_CALL
     if architecture == "x86_64":
-        answers[_X32] = _REFUSED_CALL
-    # (first number, answer) of each range.
+        verdicts[_X32] = _REFUSED_CALL
+    # Neighbouring numbers with the same verdict are merged into ranges, each as (first number, verdict).
     ranges = [(0, _ALLOWED)]
-    for number in sorted(answers):
-        for start, answer in ((number, answers[number]), (number + 1, answers.get(number + 1, _ALLOWED))):
+    for number in sorted(verdicts):
+        for start, verdict in ((number, verdicts[number]), (number + 1, verdicts.get(number + 1, _ALLOWED))):
             if start > _X32:
                 break
             if ranges[-1][0] == start:
                 ranges.pop()
-            if not ranges or ranges[-1][1] != answer:
-                ranges.append((start, answer))
-    return _step(_LOAD, _NUMBER) + _search(ranges)
+            if not ranges or ranges[-1][1] != verdict:
+                ranges.append((start, verdict))
+    return _instruction(_LOAD, _NUMBER) + _search(ranges)
 
 
 def _search(ranges: list[tuple[int, bytes]]) -> bytes:
-    """A binary search for the range: the kernel runs the filter at every system call."""
+    """Returns a binary search for a call's range, because the kernel runs the filter at every system call."""
     if len(ranges) == 1:
         return ranges[0][1]
     middle = len(ranges) // 2
     below = _search(ranges[:middle])
-    return _step(_AT_LEAST, ranges[middle][0], len(below) // 8, 0) + below + _search(ranges[middle:])
+    return _instruction(_AT_LEAST, ranges[middle][0], len(below) // 8, 0) + below + _search(ranges[middle:])
 
 
 def default_filter(machine: str, capabilities: int, of_image: bool = False) -> bytes:
-    """The filter for a container with these capabilities (a bit for each); empty for an unknown machine.
+    """Returns the filter for a container with this mask of capabilities, or b"" for an unknown machine.
 
-    machine: as uname(2) names it. of_image: whether the container's root is an image's.
+    `machine` is as uname(2) names it. `of_image` says whether the container runs an image.
     """
-    if machine not in _FAMILIES:
+    if machine not in _ARCHITECTURES_BY_MACHINE:
         return b""
-    program = _step(_LOAD, _ARCHITECTURE)
-    for architecture in _FAMILIES[machine]:
+    program = _instruction(_LOAD, _ARCHITECTURE)
+    for architecture in _ARCHITECTURES_BY_MACHINE[machine]:
         rules = _rules(architecture, capabilities, of_image)
         number, *_ = _ARCHITECTURES[architecture]
-        program += _step(_EQUAL, number, 1, 0) + _step(_JUMP, len(rules) // 8) + rules
+        program += _instruction(_EQUAL, number, 1, 0) + _instruction(_JUMP, len(rules) // 8) + rules
     return program + _REFUSED_CALL

@@ -1,8 +1,13 @@
 """Compiles seccomp profiles in the JSON form of container engines (seccompProfile.type: Localhost).
 
-libseccomp knows the numbers of system calls. It has to be installed on the node, and is loaded in a process
-of its own, to keep the spawner small. Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
+libseccomp, which knows the numbers of system calls, has to be installed on the node. It is loaded in a forked
+child, to keep the spawner (the process that starts containers) small.
+
+Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 """
+
+# A running spawner of an older version imports `compiled` from this path at its first use, so neither may be
+# moved or renamed. That spawner has its own versions of the other modules loaded already.
 
 from __future__ import annotations
 
@@ -22,6 +27,7 @@ _ACTIONS = {
     "SCMP_ACT_TRAP": 0x00030000, "SCMP_ACT_ERRNO": 0x00050000, "SCMP_ACT_LOG": 0x7FFC0000,
     "SCMP_ACT_ALLOW": 0x7FFF0000,
 }  # fmt: skip
+# In the order of libseccomp's enum scmp_compare, which begins at 1.
 _COMPARISONS = (
     "", "SCMP_CMP_NE", "SCMP_CMP_LT", "SCMP_CMP_LE", "SCMP_CMP_EQ", "SCMP_CMP_GE", "SCMP_CMP_GT",
     "SCMP_CMP_MASKED_EQ",
@@ -31,14 +37,17 @@ _BYTES_MAX = 1 << 20
 
 
 class _Comparison(ctypes.Structure):
+    """libseccomp's struct scmp_arg_cmp."""
+
     _fields_ = (
         ("arg", ctypes.c_uint), ("op", ctypes.c_int), ("a", ctypes.c_uint64), ("b", ctypes.c_uint64),
     )  # fmt: skip
 
 
 def compiled(path: str) -> bytes:
-    """The profile's filter as BPF instructions. Raises: OSError with the profile's path."""
+    """Returns the filter of a profile file as BPF instructions. Raises: OSError with the profile's path."""
     read, write = os.pipe2(os.O_CLOEXEC)
+    # The child writes "+" and the filter, or "-" and an error message.
     pid = os.fork()
     if pid == 0:
         try:
@@ -59,12 +68,14 @@ def compiled(path: str) -> bytes:
     return result[1:]
 
 
-def _action(profile: dict[str, Any], key: str, number: str) -> int:
-    name = profile[key]
+def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
+    """Returns libseccomp's code for the action of a profile or of one of its rules."""
+    name = profile[action_key]
     if name not in _ACTIONS:
-        raise ValueError(f"{key} {name} is unknown: use one of {', '.join(_ACTIONS)}")
-    action = _ACTIONS[name]
-    return action | int(profile.get(number) or _EPERM) if name == "SCMP_ACT_ERRNO" else action
+        raise ValueError(f"{action_key} {name} is unknown: use one of {', '.join(_ACTIONS)}")
+    if name != "SCMP_ACT_ERRNO":
+        return _ACTIONS[name]
+    return _ACTIONS[name] | int(profile.get(errno_key) or _EPERM)
 
 
 def _compile(profile: dict[str, Any]) -> bytes:
@@ -90,13 +101,13 @@ def _compile(profile: dict[str, Any]) -> bytes:
             if number == -1:
                 # A call of a newer kernel, or of another architecture.
                 continue
-            wrong = library.seccomp_rule_add_array(
+            error = library.seccomp_rule_add_array(
                 context, ctypes.c_uint32(action), number, len(tests), (_Comparison * len(tests))(*tests)
             )
-            if wrong:
-                raise OSError(-wrong, f"{name}: {os.strerror(-wrong)}")
-    file = syscalls.memfd_create("seccomp")
-    wrong = library.seccomp_export_bpf(context, file)
-    if wrong:
-        raise OSError(-wrong, os.strerror(-wrong))
-    return os.pread(file, _BYTES_MAX, 0)
+            if error:
+                raise OSError(-error, f"{name}: {os.strerror(-error)}")
+    fd = syscalls.memfd_create("seccomp")
+    error = library.seccomp_export_bpf(context, fd)
+    if error:
+        raise OSError(-error, os.strerror(-error))
+    return os.pread(fd, _BYTES_MAX, 0)

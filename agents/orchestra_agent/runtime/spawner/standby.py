@@ -1,4 +1,8 @@
-"""Prepares the next container's start while starts are frequent, and frees memory once they have stopped."""
+"""Makes the spawner prepare the next container while starts are frequent, and free memory once they stop.
+
+To prepare is to fork a process and to create namespaces in advance (see `Forker.prepare_next`). The spawner's
+event loop in `daemon` reports what happens, and asks what is due.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +11,11 @@ import time
 from orchestra_agent.runtime.spawner.code_pages import release_code_pages
 from orchestra_agent.runtime.spawner.forker import Forker
 
-# After the last start. Most of the spawner's code is only for starts.
+# The time from the last start until memory is freed. Most of the spawner's code is only needed for starts.
 _IDLE_S = 10.0
-# From the end of the preforked process until code pages are released: reaping it uses some of them.
+# The time from killing the preforked processes until code pages are released: reaping them uses some pages.
 _REAP_S = 0.1
-# From a container's start until the next is prepared: a fork would slow down the program's first moments.
+# The time from a container's start until the next is prepared: a fork would slow the program's first moments.
 _SETTLE_S = 0.01
 
 
@@ -19,32 +23,32 @@ class Standby:
     """Decides when the spawner prepares for the next start, and when it frees memory instead."""
 
     def __init__(self) -> None:
-        # When there is something to prepare, by the monotonic clock; 0 for never.
+        # When to prepare, by the monotonic clock; 0 if there is nothing to prepare.
         self._due_at = 0.0
-        # When memory is freed, by the monotonic clock; 0 once it is.
+        # When to free memory, by the monotonic clock; 0 once that is done.
         self._idle_at = time.monotonic() + _IDLE_S
 
     @property
     def is_due(self) -> bool:
-        """Whether there is something to prepare."""
+        """Whether it is time to call `prepare`."""
         return 0 < self._due_at <= time.monotonic()
 
-    def started(self) -> None:
-        """A process was started."""
+    def note_start(self) -> None:
+        """Restarts the idle timer, because a process was started."""
         self._idle_at = time.monotonic() + _IDLE_S
 
     def expect_start(self) -> None:
-        """A pod's first container is about to start."""
-        self.started()
+        """Makes preparation due now, because a pod's first container is about to start."""
+        self.note_start()
         self._due_at = time.monotonic()
 
     def expect_more(self) -> None:
-        """A container's program runs, and more containers are likely to follow."""
-        self.started()
+        """Makes preparation due soon, because a container has started and more are likely to follow."""
+        self.note_start()
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
-    def stop_waiting(self) -> None:
-        """A running pod is killed. The spawner has nothing else to do until its processes have ended."""
+    def prepare_early(self) -> None:
+        """Makes a pending preparation due now, because the spawner is idle while a killed pod exits."""
         self._due_at = min(self._due_at, time.monotonic())
 
     def prepare(self, forker: Forker) -> None:
@@ -53,7 +57,7 @@ class Standby:
         forker.prepare_next()
 
     def timeouts(self) -> list[float]:
-        """Seconds until `prepare` or `free_when_idle` has something to do."""
+        """Returns the seconds until `prepare` and `free_when_idle` have something to do."""
         return [moment - time.monotonic() for moment in (self._due_at, self._idle_at) if moment]
 
     def free_when_idle(self, forker: Forker) -> None:
@@ -62,7 +66,7 @@ class Standby:
             return
         forker.unstarted.clear()
         forker.spare_namespaces.close()
-        if forker.preforked.exist:
+        if forker.preforked.has_any:
             forker.preforked.end()
             self._idle_at = time.monotonic() + _REAP_S
         else:

@@ -1,9 +1,17 @@
-"""The spawner's state as text, for the next version of its code (see `reexec`).
+"""Serializes the spawner's state, so that another version of its code can take over (see `reexec`).
 
-Everything that must outlive the code is an attribute of a `Serializable` class and plain data: numbers, text,
-bytes, collections, other Serializable objects. A descriptor is stored as its number. A new attribute needs a
-default in `__init__`, because an older version does not send it.
+Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
+text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A new
+attribute needs a default in `__init__`, because an older version does not send it. A renamed attribute needs
+an entry in STATE_FIELDS, and a renamed class needs STATE_NAME.
 """
+
+# The state is JSON. Numbers, text and lists stand for themselves. Everything else is one of these objects:
+#
+#     {"tuple": [...]}, {"set": [...]}, {"dict": [[key, value], ...]}
+#     {"bytes": text}, {"bytearray": text}             decoded as Latin-1
+#     {"kept": class name, "state": {field: value}}    a Serializable
+#     {"same": n}                                      the Serializable that came nth, counting from 0
 
 from __future__ import annotations
 
@@ -16,19 +24,17 @@ if TYPE_CHECKING:
 
 
 class StatePart:
-    """An object whose fields are part of the state.
+    """An object whose attributes are part of the state."""
 
-    TRANSIENT: attributes that each version makes itself.
-    STATE_FIELDS: for attributes that version 0.3.0 named otherwise, their names in the stored state.
-    PARTS: attributes that are StateParts; their fields are stored among this object's own.
-    """
-
+    # Attributes that are not stored, because each version creates them itself.
     TRANSIENT: ClassVar[tuple[str, ...]] = ()
+    # For each attribute that a released version named differently, its name in the stored state.
     STATE_FIELDS: ClassVar[dict[str, str]] = {}
+    # Attributes that are StateParts themselves. Their fields are stored among this object's own.
     PARTS: ClassVar[tuple[str, ...]] = ()
 
-    def state(self) -> dict[str, Any]:
-        """The fields to store."""
+    def state(self) -> dict[str, object]:
+        """Returns the fields to store, by their stored names."""
         fields = {
             self.STATE_FIELDS.get(name, name): value
             for name, value in vars(self).items()
@@ -38,8 +44,8 @@ class StatePart:
             fields |= getattr(self, name).state()
         return fields
 
-    def load(self, state: dict[str, Any]) -> None:
-        """Takes over the fields that this version knows."""
+    def load(self, state: dict[str, object]) -> None:
+        """Sets the attributes that the stored state has a field for, and ignores its other fields."""
         for name in vars(self):
             field = self.STATE_FIELDS.get(name, name)
             if name in self.PARTS:
@@ -49,48 +55,49 @@ class StatePart:
 
 
 class Serializable(StatePart, ABC):
-    """An object that the next version of the code gets as a whole. STATE_NAME: how 0.3.0 calls the class."""
+    """An object that is stored as a whole, with the name of its class."""
 
+    # The class's name in the stored state, if a released version named it differently.
     STATE_NAME: ClassVar[str] = ""
 
     @classmethod
     @abstractmethod
     def empty(cls) -> Self:
-        """An object with every attribute at its default."""
+        """Returns an object with every attribute at its default."""
 
     @classmethod
-    def restored(cls, state: dict[str, Any]) -> Self:
-        """An object with these fields."""
-        made = cls.empty()
-        made.load(state)
-        return made
+    def restored(cls, state: dict[str, object]) -> Self:
+        """Returns an object with these stored fields."""
+        instance = cls.empty()
+        instance.load(state)
+        return instance
 
 
-def pack(value: Any) -> str:
-    """The state as JSON. Raises: TypeError for an attribute that is no plain data."""
-    return json.dumps(_plain(value, {}))
+def pack(value: object) -> str:
+    """Returns the state as JSON. Raises: TypeError for an attribute that is not plain data."""
+    return json.dumps(_encode(value, {}))
 
 
-def _plain(value: Any, known: dict[int, int]) -> Any:
-    """Turns a value into plain data that can be written as text.
+def _encode(value: object, seen: dict[int, int]) -> object:
+    """Converts a value to what JSON can represent.
 
     `known` has the number of each object that was stored already, by id(), so that none is stored twice.
     """
     if value is None or isinstance(value, (bool, int, float, str)):
         return value
     if isinstance(value, list):
-        return [_plain(each, known) for each in value]
+        return [_encode(each, seen) for each in value]
     if isinstance(value, (tuple, set)):
-        return {type(value).__name__: [_plain(each, known) for each in value]}
+        return {type(value).__name__: [_encode(each, seen) for each in value]}
     if isinstance(value, (bytes, bytearray)):
         return {type(value).__name__: value.decode("latin-1")}
     if isinstance(value, dict):
-        return {"dict": [[_plain(key, known), _plain(each, known)] for key, each in value.items()]}
+        return {"dict": [[_encode(key, seen), _encode(each, seen)] for key, each in value.items()]}
     if isinstance(value, Serializable):
-        if id(value) in known:
-            return {"same": known[id(value)]}
-        known[id(value)] = len(known)
-        fields = {name: _plain(each, known) for name, each in value.state().items()}
+        if id(value) in seen:
+            return {"same": seen[id(value)]}
+        seen[id(value)] = len(seen)
+        fields = {name: _encode(each, seen) for name, each in value.state().items()}
         return {"kept": _name_of(type(value)), "state": fields}
     raise TypeError(f"{type(value).__name__} cannot be handed over to a newer spawner")
 
@@ -100,28 +107,29 @@ def _name_of(kind: type[Serializable]) -> str:
 
 
 def unpack(text: str, kinds: tuple[type[Serializable], ...]) -> Any:
-    """The value that `pack` stored. kinds: every class that may be in it. Raises: ValueError, KeyError."""
-    return _value(json.loads(text), {_name_of(kind): kind for kind in kinds}, [])
+    """Reverses `pack`, for a value that may contain these classes. Raises: ValueError, KeyError."""
+    return _decode(json.loads(text), {_name_of(kind): kind for kind in kinds}, [])
 
 
-def _value(plain: Any, kinds: dict[str, type[Serializable]], known: list[Any]) -> Any:
+def _decode(plain: Any, kinds: dict[str, type[Serializable]], seen: list[Any]) -> Any:
+    """Reverses `_encode`. `seen` has the objects that were decoded so far, in order."""
     if isinstance(plain, list):
-        return [_value(each, kinds, known) for each in plain]
+        return [_decode(each, kinds, seen) for each in plain]
     if not isinstance(plain, dict):
         return plain
     if "same" in plain:
-        return known[plain["same"]]
+        return seen[plain["same"]]
     if "kept" in plain:
-        number = len(known)
-        known.append(None)
-        state = {name: _value(each, kinds, known) for name, each in plain["state"].items()}
-        known[number] = kinds[plain["kept"]].restored(state)
-        return known[number]
+        number = len(seen)
+        seen.append(None)
+        state = {name: _decode(each, kinds, seen) for name, each in plain["state"].items()}
+        seen[number] = kinds[plain["kept"]].restored(state)
+        return seen[number]
     ((kind, content),) = plain.items()
     if kind in ("bytes", "bytearray"):
         data = content.encode("latin-1")
         return bytearray(data) if kind == "bytearray" else data
     if kind == "dict":
-        return {_value(key, kinds, known): _value(each, kinds, known) for key, each in content}
-    found = [_value(each, kinds, known) for each in content]
-    return set(found) if kind == "set" else tuple(found)
+        return {_decode(key, kinds, seen): _decode(each, kinds, seen) for key, each in content}
+    items = [_decode(each, kinds, seen) for each in content]
+    return set(items) if kind == "set" else tuple(items)

@@ -1,8 +1,12 @@
-"""Makes the stdin, stdout and stderr of containers and commands: pipes, or a terminal."""
+"""Creates the stdin, stdout and stderr of containers, and of commands in them: pipes, or a terminal.
+
+The "inner" ends belong to the new process, and the "outer" ends to its parent, the spawner.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import socket
@@ -14,16 +18,18 @@ from orchestra_agent.runtime.spawner.descriptors import close_all
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+    from orchestra_agent.runtime.spawner.protocol import StreamSettings
 
 # A large pipe needs fewer reads. An ordinary user may not get this size; see pipe(7), "Pipe capacity".
 _PIPE_BYTES = 1 << 18
 _F_SETPIPE_SZ = 1031
-# Source: ioctl_tty(2); the device number of every /dev/ptmx.
+# Source: ioctl_tty(2).
 _TIOCSCTTY = 0x540E
 _TIOCSWINSZ = 0x5414
 _TIOCSPTLCK = 0x40045431
 _TIOCGPTPEER = 0x5441
+# The device number of every /dev/ptmx.
 _PTMX = os.makedev(5, 2)
 
 
@@ -46,41 +52,41 @@ class Stdio:
         close_all({fd for fd in self.inner if fd >= 0})
 
     def close_outer(self) -> None:
-        """Closes the other ends, when the process could not be started."""
+        """Closes the outer ends, when the process could not be started."""
         close_all(self.outer)
 
     def split(self) -> tuple[int, list[int]]:
-        """(descriptor to write to the process or -1, descriptors to read its output from), all different."""
+        """Returns distinct descriptors: one that writes to the process (or -1), and those that read."""
         if len(self.outer) == 1:
             return os.dup(self.outer[0]), self.outer
         return (self.outer[0] if self.inner[0] >= 0 else -1), self.outer[-2:]
 
 
 def _one_pipe() -> Stdio:
-    """One pipe for stdout and stderr. Raises: OSError."""
+    """Creates one pipe for both stdout and stderr. Raises: OSError."""
     read, write = os.pipe2(os.O_CLOEXEC)
     return Stdio((-1, write, write), [read])
 
 
 def _pipes(*, stdin: bool, large: bool = False) -> Stdio:
-    """A pipe for each. Raises: OSError."""
-    made: list[int] = []
+    """Creates a pipe for each stream. Raises: OSError."""
+    fds: list[int] = []
     try:
         for _ in range(3 if stdin else 2):
-            made += os.pipe2(os.O_CLOEXEC)
+            fds += os.pipe2(os.O_CLOEXEC)
     except OSError:
-        close_all(made)
+        close_all(fds)
         raise
     if large:
-        for fd in made[::2]:
+        for fd in fds[::2]:
             with contextlib.suppress(OSError):
                 fcntl.fcntl(fd, _F_SETPIPE_SZ, _PIPE_BYTES)
-    out_r, out_w, err_r, err_w, *stdin_ends = made
+    out_r, out_w, err_r, err_w, *stdin_ends = fds
     return Stdio((stdin_ends[0] if stdin else -1, out_w, err_w), [*stdin_ends[1:], out_r, err_r])
 
 
 def _terminal(rows: int, columns: int, root: str) -> Stdio:
-    """A terminal. rows, columns: 0 if not known. root: the container's root directory. Raises: OSError."""
+    """Creates a terminal for the container with this root. A size of 0 is unknown. Raises: OSError."""
     try:
         master, slave = _terminal_in(root)
     except OSError:
@@ -92,15 +98,15 @@ def _terminal(rows: int, columns: int, root: str) -> Stdio:
 
 
 def _terminal_in(root: str) -> tuple[int, int]:
-    """(master, slave) of a new terminal in the container's own /dev/pts. Raises: OSError."""
-    found = os.open(f"{root}/dev/pts/ptmx", os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    """Returns (master, slave) of a new terminal in the container's own /dev/pts. Raises: OSError."""
+    ptmx = os.open(f"{root}/dev/pts/ptmx", os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         # The container may have replaced the file by anything; opening that could block or do harm.
-        if os.fstat(found).st_rdev != _PTMX:
-            raise FileNotFoundError(2, "no terminals there")
-        master = os.open(f"/proc/self/fd/{found}", os.O_RDWR | os.O_NOCTTY | os.O_CLOEXEC)
+        if os.fstat(ptmx).st_rdev != _PTMX:
+            raise FileNotFoundError(errno.ENOENT, "no terminals there")
+        master = os.open(f"/proc/self/fd/{ptmx}", os.O_RDWR | os.O_NOCTTY | os.O_CLOEXEC)
     finally:
-        os.close(found)
+        os.close(ptmx)
     try:
         fcntl.ioctl(master, _TIOCSPTLCK, bytes(4))
         return master, fcntl.ioctl(master, _TIOCGPTPEER, os.O_RDWR | os.O_NOCTTY | os.O_CLOEXEC)
@@ -109,51 +115,51 @@ def _terminal_in(root: str) -> tuple[int, int]:
         raise
 
 
-def for_command(request: dict[str, Any], root: str) -> Stdio:
-    """Makes the standard streams of a command in a container whose root directory is `root`.
+def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str) -> Stdio:
+    """Creates the standard streams of a command in a container whose root directory is `root`.
 
-    Without `streams` in the request the spawner keeps the command's output. Raises: OSError.
+    Without `streams`, the spawner collects the output. For a terminal, this adds TERM to the environment.
+    Raises: OSError.
     """
-    asked = request.get("streams")
-    if asked is None:
+    if streams is None:
         return _one_pipe()
-    if asked["tty"]:
-        request["env"] = {"TERM": "xterm", **request["env"]}
-        if (request["security"] or {}).get("of_image"):
-            # containerd sets it over the container's own, which is often "dumb".
-            request["env"]["TERM"] = "xterm"
-        return _terminal(asked["rows"], asked["columns"], root)
-    return _pipes(stdin=asked["stdin"], large=True)
+    if streams["tty"]:
+        config["env"] = {"TERM": "xterm", **config["env"]}
+        if config["security"] and config["security"]["of_image"]:
+            # containerd overrides the container's own value, which is often "dumb".
+            config["env"]["TERM"] = "xterm"
+        return _terminal(streams["rows"], streams["columns"], root)
+    return _pipes(stdin=streams["stdin"], large=True)
 
 
-def for_container(request: dict[str, Any], *, own_terminal: bool) -> Stdio:
-    """Makes the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError.
+def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
+    """Creates the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError.
 
-    own_terminal: a terminal is to be one of the container's own /dev/pts, which does not exist yet. Until
-    `use_own_terminal` the streams are then a socket.
+    With `own_terminal`, a terminal must come from the container's own /dev/pts, which does not exist yet. The
+    streams are then a socket until the child calls `use_own_terminal`.
     """
-    if not request.get("tty"):
-        return _pipes(stdin=request.get("stdin", False))
-    request["env"] = {"TERM": "xterm", **request["env"]}
+    if not config["tty"]:
+        return _pipes(stdin=config["stdin"])
+    config["env"] = {"TERM": "xterm", **config["env"]}
     if not own_terminal:
         return _terminal(0, 0, "")
-    request["own_terminal"] = True
-    ours, its = (each.detach() for each in socket.socketpair())
-    return Stdio((its, its, its), [ours])
+    config["own_terminal"] = True
+    outer, inner = (each.detach() for each in socket.socketpair())
+    return Stdio((inner, inner, inner), [outer])
 
 
 def use(stdin: int, stdout: int, stderr: int) -> None:
-    """Makes these descriptors the standard streams of this process. stdin: -1 for /dev/null."""
+    """Makes these descriptors the standard streams of this process. A stdin of -1 stands for /dev/null."""
     os.dup2(stdin if stdin >= 0 else os.open("/dev/null", os.O_RDONLY), 0)
     os.dup2(stdout, 1)
     os.dup2(stderr, 2)
     if stdin >= 0 and os.isatty(0):
-        # A controlling terminal turns Ctrl-C into SIGINT, and its end into SIGHUP.
+        # A controlling terminal turns Ctrl-C into SIGINT, and a hangup into SIGHUP.
         fcntl.ioctl(0, _TIOCSCTTY, 0)
 
 
 def use_own_terminal() -> None:
-    """Makes a terminal in this process's root, which becomes its standard streams and /dev/console.
+    """Creates a terminal in this process's root, which becomes its standard streams and /dev/console.
 
     The master side goes to the spawner, through the socket that is stdout. Raises: OSError.
     """
@@ -168,7 +174,7 @@ def use_own_terminal() -> None:
 
 
 def receive_terminal(fd: int) -> tuple[int, list[int]]:
-    """Reads what `use_own_terminal` has sent, as Stdio.split returns it, and closes the socket."""
+    """Returns the terminal from `use_own_terminal` in the form of Stdio.split, and closes the socket."""
     with socket.socket(fileno=fd) as container:
         try:
             _, masters, _, _ = socket.recv_fds(container, 1, 1)

@@ -1,8 +1,9 @@
 """Finds out whether a container's PID 1 has a handler for its stop signal.
 
-The kernel drops a signal for which PID 1 has none, so under containerd such a program runs until its grace
-period is over. /proc does not tell: tini and systemd wait for blocked signals, and Node.js has a handler that
-only raises the signal again. A tracer sees each signal that the kernel is about to drop.
+The kernel drops a signal for which PID 1 has no handler, so under containerd such a program runs until its
+grace period is over. The spawner's supervisor kills it earlier. /proc cannot answer the question: tini and
+systemd wait for blocked signals, and Node.js has a handler that only raises the signal again. So the spawner
+traces the process, because a tracer sees each signal that the kernel is about to drop.
 
 Source: pid_namespaces(7); ptrace(2), "Signal-delivery-stop".
 """
@@ -16,32 +17,37 @@ from orchestra_agent.runtime.spawner import syscalls
 _PTRACE_CONT = 7
 _PTRACE_DETACH = 17
 _PTRACE_SEIZE = 0x4206
-# These do not kill PID 1 while it is traced: it would repeat the faulty instruction for ever.
+# These signals do not kill PID 1 while it is traced, so it would repeat the faulty instruction forever.
 _FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
 
-# What became of a signal: the program's handler runs, the kernel drops it, or it was another signal.
+# The results of `deliver_signal`: the program's handler gets the stop signal, the kernel drops the stop
+# signal, or the signal was another one.
 HANDLED = "handled"
 DROPPED = "dropped"
 OTHER = "other"
 
 
-def watch(pid: int) -> None:
-    """Has waitpid(2) report the signals of a process from now on, for `pass_on`."""
-    # A debugger traces it already, or the node forbids tracing. It then has its grace, as under containerd.
+def start_tracing(pid: int) -> None:
+    """Traces a process, so that waitpid(2) reports each of its signals, for `deliver_signal`."""
+    # This fails if a debugger traces it already, or if the node forbids tracing. The process then gets its
+    # whole grace period, as under containerd.
     with contextlib.suppress(OSError):
         syscalls.ptrace(_PTRACE_SEIZE, pid, 0)
 
 
-def pass_on(pid: int, status: int, stop_signal: int) -> str:
-    """Lets a watched process go on after waitpid(2) has reported it as stopped. Returns what it has got."""
-    # The bits above the signal mean that job control has stopped it.
+def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
+    """Resumes a traced process that waitpid(2) has reported as stopped. Returns HANDLED, DROPPED or OTHER."""
+    # Bits above the signal's number mean that job control has stopped it, and there is no signal to deliver.
     number = 0 if status >> 16 else os.WSTOPSIG(status)
-    found = OTHER if number != stop_signal else HANDLED if _has_action(pid, number) else DROPPED
-    is_last = found == DROPPED or not number or number in _FAULTS
-    # It may have been killed meanwhile.
+    if number != stop_signal:
+        outcome = OTHER
+    else:
+        outcome = HANDLED if _has_action(pid, number) else DROPPED
+    stops_tracing = outcome == DROPPED or not number or number in _FAULTS
+    # The process may have been killed meanwhile.
     with contextlib.suppress(ProcessLookupError):
-        syscalls.ptrace(_PTRACE_DETACH if is_last else _PTRACE_CONT, pid, number)
-    return found
+        syscalls.ptrace(_PTRACE_DETACH if stops_tracing else _PTRACE_CONT, pid, number)
+    return outcome
 
 
 def _has_action(pid: int, number: int) -> bool:

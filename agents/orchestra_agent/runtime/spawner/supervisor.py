@@ -1,4 +1,8 @@
-"""Watches every process from its start to its end: output, exit, and whatever it leaves running."""
+"""Watches every process that the spawner has forked until it has ended: its output, its exit, its children.
+
+The spawner is the parent of all containers, and its event loop in `daemon` calls this module. A process is a
+container's main process, or a "command" that is executed in a container (a probe, a hook or `kubectl exec`).
+"""
 
 from __future__ import annotations
 
@@ -16,34 +20,38 @@ from orchestra_agent.runtime.spawner.connection import AgentLink
 from orchestra_agent.runtime.spawner.descriptors import close_all
 from orchestra_agent.runtime.spawner.forker import Forker
 from orchestra_agent.runtime.spawner.poller import Poller
-from orchestra_agent.runtime.spawner.process import Process
+from orchestra_agent.runtime.spawner.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.state import StatePart
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar
 
-# How often to look whether a killed container's processes are gone. The pause doubles up to the maximum.
+    from orchestra_agent.runtime.spawner import protocol
+
+# How often to check whether a killed container's processes are gone. The pause doubles up to the maximum.
 RECHECK_S = 0.005
 _RECHECK_MAX_S = 0.5
-# How long a command may take to end after its caller has gone.
+# How long a command may take to end after its client has disconnected.
 _HANG_UP_MS = 2000
-# Programs that only wait. A script often ends with one.
+# Programs that only wait, and so need no grace period. A script often ends with one.
 _IDLE_PROGRAMS = ("sleep", "tail")
-# How long PID 1 may run on after its handler has raised the stop signal again, in order to die of it.
+# How long PID 1 may keep running after its handler has raised the stop signal again in order to die of it.
 _RAISED_AGAIN_S = 0.5
 
 
-class Supervisor(StatePart):
-    """Containers and the commands in them.
+class ProcessSupervisor(StatePart):
+    """Supervises containers and the commands in them, and reports their starts and exits to the agent.
 
     A container has ended when its main process is reaped, every other process is gone and its output is
-    written. on_start: called when a container's program runs. on_end: called with the pod when a container
-    has ended.
+    written.
     """
 
+    # How this object is handed over at an upgrade of the spawner (see `state`).
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
-    STATE_FIELDS: ClassVar = {"processes": "_processes", "is_stopping": "_stopping"}
+    STATE_FIELDS: ClassVar = {
+        "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
+    }  # fmt: skip
 
     def __init__(
         self,
@@ -56,23 +64,27 @@ class Supervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
+        # Called when the program of a container with its own PID namespace has started.
         self._on_start = on_start
+        # Called with the pod's uid when a container has ended.
         self._on_end = on_end
-        # By id.
-        self.processes: dict[str, Process] = {}
-        self._by_pid: dict[int, Process] = {}
-        # Ids of processes that are reaped but have not ended.
+        # By id. An ended container stays until the agent has recorded its exit, or its sandbox is closed.
+        self.processes: dict[str, SpawnedProcess] = {}
+        # By the pid of each main process, command and pause process that is not reaped yet.
+        self._by_pid: dict[int, SpawnedProcess] = {}
+        # The ids of the processes that are reaped but have not ended.
         self._ending: set[str] = set()
+        # When `check_ending` next does its work, by the monotonic clock, and the pause after that.
         self._check_at = 0.0
         self._recheck_s = RECHECK_S
-        # By id, containers whose PID 1 runs on only because the kernel has dropped its stop signal: from when
-        # on it may be killed, by the monotonic clock.
-        self._unstopped: dict[str, float] = {}
-        # Whether everything is being killed, so that the spawner can end.
+        # Containers whose PID 1 still runs only because the kernel has dropped its stop signal. The key is
+        # the id, and the value is the time from which it may be killed, by the monotonic clock.
+        self._dropped_stop_signals: dict[str, float] = {}
+        # Whether everything is being killed, so that the spawner can exit.
         self.is_stopping = False
-        # The memory limits that no control group holds, in bytes by the group of a pod or a container.
+        # Memory limits that no cgroup enforces, in bytes by the cgroup name of a pod or a container.
         self._memory_limits: dict[str, int] = {}
-        # By pod: its file systems in memory, which count towards its limit.
+        # By pod, the mount points of its file systems in memory, which count towards its limit.
         self.memory_volumes: dict[str, list[str]] = {}
         self._memory = memory_limits.MemoryWatch()
 
@@ -81,7 +93,7 @@ class Supervisor(StatePart):
         """Whether no container or command runs."""
         return all(process.ended for process in self.processes.values())
 
-    def add(self, process: Process) -> None:
+    def add(self, process: SpawnedProcess) -> None:
         """Watches a new process."""
         self.processes[process.id] = process
         self._by_pid[process.pid] = process
@@ -90,13 +102,13 @@ class Supervisor(StatePart):
         self._watch(process)
 
     def resume(self) -> None:
-        """Watches the processes that an older version of the code has started."""
+        """Watches the processes that were started before an upgrade of the spawner."""
         for process in self.processes.values():
             self._watch(process)
         self.guard_containers()
 
     def guard_containers(self) -> None:
-        """Starts the guard if a running container needs it."""
+        """Starts the guard, which kills containers if the spawner dies, if a running container needs it."""
         if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
             try:
                 self._forker.start_guard()
@@ -104,15 +116,18 @@ class Supervisor(StatePart):
                 # An exception would end the spawner, and with it every container.
                 print(f"cannot start the guard: {error}", file=sys.stderr, flush=True)
 
-    def _watch(self, process: Process) -> None:
+    def _watch(self, process: SpawnedProcess) -> None:
         if process.status_fd >= 0:
             self._poller.watch(process.status_fd, lambda: self._read_status(process))
         if process.output_fd >= 0:
             self._poller.watch(process.output_fd, lambda: self._read_output(process))
         for capture in process.captures:
-            self._poller.watch(capture.fd, lambda capture=capture: self._read_log(capture))  # type: ignore[misc]
+            self._watch_log(capture)
 
-    def _read_status(self, process: Process) -> None:
+    def _watch_log(self, capture: Capture) -> None:
+        self._poller.watch(capture.fd, lambda: self._read_log(capture))
+
+    def _read_status(self, process: SpawnedProcess) -> None:
         """Replies to the agent once the program runs, or could not be run."""
         try:
             process.failure = process.read_failure()
@@ -127,66 +142,69 @@ class Supervisor(StatePart):
             self._watch(process)
         client_fds, process.client_fds = process.client_fds, []
         if process.failure is not None:
-            # `container` is for an agent that did not send the request itself: an earlier one did.
-            name = "" if process.inside else process.id
-            self._agent.send({
-                "id": process.request, "ok": False, "container": name, "pod": process.pod,
-                "started_ns": process.started_ns, **process.failure,
-            })  # fmt: skip
+            error: protocol.ProcessErrorReply = {
+                "ok": False, "container": "" if process.parent_container else process.id, "pod": process.pod,
+                "started_ns": process.started_ns, "stage": process.failure["stage"],
+                "errno": process.failure["errno"], "error": process.failure["error"],
+            }  # fmt: skip
+            self._agent.send_reply(process.request_id, error)
             close_all(client_fds)
         elif process.interactive:
-            self._agent.send({"id": process.request, "ok": True, "command": process.id, "given": client_fds})
-        elif not process.inside:
-            self._agent.send({
-                "id": process.request, "ok": True, "pid": process.pid, "started_ns": process.started_ns,
-                "user": process.user,
-            })  # fmt: skip
-            if process.own_pids:
+            running: protocol.ExecuteStreamingReply = {"ok": True, "command": process.id, "given": client_fds}
+            self._agent.send_reply(process.request_id, running)
+        elif not process.parent_container:
+            started: protocol.StartReply = {
+                "ok": True, "pid": process.pid, "started_ns": process.started_ns, "user": process.user,
+            }  # fmt: skip
+            self._agent.send_reply(process.request_id, started)
+            if process.has_pid_namespace:
                 self._on_start()
 
     def _read_log(self, capture: Capture) -> None:
         is_open = capture.read()
         if is_open or os.isatty(capture.fd):
             # A terminal may be opened again: systemd closes /dev/console after each message.
-            self._poller.watch_edges(capture.fd, not is_open)
+            self._poller.set_edge_triggered(capture.fd, not is_open)
         else:
             self._poller.forget(capture.fd)
 
-    def _read_output(self, process: Process) -> None:
+    def _read_output(self, process: SpawnedProcess) -> None:
         if not process.read_output():
             self._poller.forget(process.output_fd)
 
-    # -- ends ------------------------------------------------------------------------------------
+    # -- stopping and exits ----------------------------------------------------------------------
 
-    def stop(self, process: Process, number: int) -> None:
+    def stop(self, process: SpawnedProcess, number: int) -> None:
         """Sends a container's main process its stop signal."""
         if process.is_pid_1:
-            stop_signals.watch(process.pid)
+            stop_signals.start_tracing(process.pid)
         os.kill(process.pid, number)
         process.signalled = True
         process.stop_signal = number
 
-    def _got_signal(self, process: Process, status: int) -> None:
-        found = stop_signals.pass_on(process.pid, status, process.stop_signal)
-        if found == stop_signals.HANDLED:
+    def _on_traced_signal(self, process: SpawnedProcess, status: int) -> None:
+        """Handles a signal that a traced PID 1 is about to receive (see `stop_signals`)."""
+        outcome = stop_signals.deliver_signal(process.pid, status, process.stop_signal)
+        if outcome == stop_signals.HANDLED:
             process.has_handled_stop = True
-        elif found == stop_signals.DROPPED:
-            self._unstopped[process.id] = time.monotonic() + _RAISED_AGAIN_S * process.has_handled_stop
+        elif outcome == stop_signals.DROPPED:
+            delay_s = _RAISED_AGAIN_S if process.has_handled_stop else 0.0
+            self._dropped_stop_signals[process.id] = time.monotonic() + delay_s
 
-    def _end_unstopped(self) -> None:
-        """Kills each PID 1 that its stop signal would have ended, once no other process needs the grace."""
-        for name, due in list(self._unstopped.items()):
+    def _kill_after_dropped_signals(self) -> None:
+        """Kills each PID 1 whose stop signal was dropped, once no other process needs the grace period."""
+        for name, due in list(self._dropped_stop_signals.items()):
             process = self.processes.get(name)
             if process is None or process.killed or process.wait_status is not None:
-                del self._unstopped[name]
-            elif due <= time.monotonic() and not self._others_work(process):
+                del self._dropped_stop_signals[name]
+            elif due <= time.monotonic() and not self._has_other_active_processes(process):
                 process.killed_for_stop = True
                 self.kill(process)
 
-    def reap(self, wake: int) -> None:
-        """Reaps every child that has ended. wake: the pipe to which Python writes a byte for each signal."""
+    def reap(self, wake_fd: int) -> None:
+        """Reaps every child that has exited. `wake_fd` is the pipe of signal.set_wakeup_fd."""
         with contextlib.suppress(BlockingIOError):
-            while len(os.read(wake, 4096)) == 4096:
+            while len(os.read(wake_fd, 4096)) == 4096:
                 pass
         while True:
             try:
@@ -198,7 +216,7 @@ class Supervisor(StatePart):
             self._check_at = 0.0
             self._recheck_s = RECHECK_S
             if os.WIFSTOPPED(status):
-                self._got_signal(self._by_pid[pid], status)
+                self._on_traced_signal(self._by_pid[pid], status)
                 continue
             self._forker.reaped(pid)
             process = self._by_pid.pop(pid, None)
@@ -211,19 +229,21 @@ class Supervisor(StatePart):
                 self._ending.add(process.id)
 
     def timeouts(self) -> list[float]:
-        """Seconds until `check_ending` or `check_deadlines` has something to do."""
+        """Returns the seconds until each time at which `check_ending` or `check_deadlines` has work."""
         now = time.monotonic()
-        found = [process.deadline - now for process in self.processes.values() if process.deadline]
-        found += self._memory.timeouts(self._memory_limits)
-        if self._ending or self._unstopped:
-            found.append(self._check_at - now)
+        timeouts = [process.deadline - now for process in self.processes.values() if process.deadline]
+        timeouts += self._memory.timeouts(self._memory_limits)
+        if self._ending or self._dropped_stop_signals:
+            timeouts.append(self._check_at - now)
         elif self.is_stopping:
-            found.append(RECHECK_S)
-        return found
+            timeouts.append(RECHECK_S)
+        return timeouts
 
     def check_deadlines(self) -> None:
         """Kills commands that have run for too long, and containers that use too much memory."""
-        for process in self._memory.over_limit(self._memory_limits, self.memory_volumes, self._limited):
+        for process in self._memory.over_limit(
+            self._memory_limits, self.memory_volumes, self._limited_containers
+        ):
             process.oom_killed = True
             self.kill(process)
         now = time.monotonic()
@@ -233,12 +253,12 @@ class Supervisor(StatePart):
 
     def check_ending(self) -> None:
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
-        if not (self._ending or self._unstopped) or self._check_at > time.monotonic():
+        if not (self._ending or self._dropped_stop_signals) or self._check_at > time.monotonic():
             return
         # Each check reads all of /proc, and a process that waits for a broken disk may never end.
         self._check_at = time.monotonic() + self._recheck_s
         self._recheck_s = min(self._recheck_s * 2, _RECHECK_MAX_S)
-        self._end_unstopped()
+        self._kill_after_dropped_signals()
         for name in list(self._ending):
             process = self.processes.get(name)
             if process is None:
@@ -246,13 +266,13 @@ class Supervisor(StatePart):
                 continue
             if process.status_fd >= 0:
                 self._read_status(process)
-            if process.inside:
+            if process.parent_container:
                 if not process.has_children_to_end():
                     self._finish_command(process)
                 continue
-            if self._has_grace(process):
+            if self._is_in_grace_period(process):
                 continue
-            if process.own_pids:
+            if process.has_pid_namespace:
                 if process.pause_pid:
                     process.kill()
                     continue
@@ -262,28 +282,31 @@ class Supervisor(StatePart):
                 continue
             self._finish_container(process)
 
-    def _members(self, process: Process) -> list[int]:
-        """The living processes of a container: in its control group, or outside of it with its tag."""
+    def _members(self, process: SpawnedProcess) -> list[int]:
+        """Returns a container's pids: those in its cgroup, or else those that `process_tags` finds."""
         return self._forker.cgroups.processes(process.group) or process_tags.members(process.tag)
 
-    def _has_grace(self, process: Process) -> bool:
-        """Whether a container's other processes may run on after its main process has ended.
+    def _is_in_grace_period(self, process: SpawnedProcess) -> bool:
+        """Whether a container's other processes may keep running after its main process has exited.
 
-        A container ends with its main process, unless that was killed by the stop signal: then the others
-        have the rest of the grace period. A shell that is PID 1 does not die of SIGTERM, so its server has
-        all of that time. After a pause process the shell dies, and its server must fare no worse.
+        A container ends with its main process, unless the stop signal has killed that: then the others get
+        the rest of the grace period. Under containerd, a shell script is PID 1 and survives SIGTERM, so the
+        server that it has started gets that time. Below a pause process the shell dies, and its server must
+        get it too.
         """
         status = process.wait_status
         if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
             return False
         if not os.WIFSIGNALED(status) or os.WTERMSIG(status) != process.stop_signal:
             return False
-        return self._others_work(process)
+        return self._has_other_active_processes(process)
 
-    def _others_work(self, process: Process) -> bool:
-        """Whether a container has a process beside its main one that does more than wait."""
-        # Commands that were started from outside, such as a terminal, do not count.
-        commands = {command.pid for command in self.processes.values() if command.inside == process.id}
+    def _has_other_active_processes(self, process: SpawnedProcess) -> bool:
+        """Whether a container has a process other than its main one that does more than wait."""
+        # Commands, such as a user's shell from `kubectl exec`, do not count.
+        commands = {
+            command.pid for command in self.processes.values() if command.parent_container == process.id
+        }
         # A script that has a handler may sleep in it on purpose.
         idle = () if process.has_handled_stop else _IDLE_PROGRAMS
         return any(
@@ -293,10 +316,10 @@ class Supervisor(StatePart):
             for pid in self._members(process)
         )
 
-    def _finish_container(self, process: Process) -> None:
+    def _finish_container(self, process: SpawnedProcess) -> None:
         self._ending.discard(process.id)
         if process.stop_signal:
-            # Other processes may have run on for a while.
+            # Other processes may have kept running after the main one.
             process.exited_ns = time.time_ns()
         for capture in process.captures:
             self._poller.forget(capture.fd)
@@ -310,14 +333,14 @@ class Supervisor(StatePart):
         process.oom_killed |= self._forker.cgroups.finish(process.group)
         self.limit_memory(process.group, 0)
         if process.failure is None:
-            self._agent.send({"event": "exit", **process.describe()})
+            self._agent.send_event({"event": "exit", **process.describe()})
         else:
             self.processes.pop(process.id, None)
         if self.is_stopping:
             self.processes.pop(process.id, None)
         self._on_end(process.pod)
 
-    def _finish_command(self, process: Process) -> None:
+    def _finish_command(self, process: SpawnedProcess) -> None:
         self._ending.discard(process.id)
         self.processes.pop(process.id, None)
         if process.output_fd >= 0:
@@ -328,18 +351,19 @@ class Supervisor(StatePart):
             return
         code, _ = process.exit_code()
         if process.interactive:
-            self._agent.send({"event": "command", "command": process.id, "code": code})
+            self._agent.send_event({"event": "command", "command": process.id, "code": code})
             return
-        self._agent.send({
-            "id": process.request, "ok": True, "code": code, "timed_out": process.timed_out,
+        reply: protocol.ExecuteSyncReply = {
+            "ok": True, "code": code, "timed_out": process.timed_out,
             "output": process.output.decode(errors="replace"),
-        })  # fmt: skip
+        }  # fmt: skip
+        self._agent.send_reply(process.request_id, reply)
 
     # -- memory limits without a memory controller -----------------------------------------------
 
     def limit_memory(self, group: str, limit: int) -> None:
-        """Holds a pod or a container to so many bytes, if no control group does. 0: no limit."""
-        # Evictions hold the limit of the node's own group.
+        """Limits a pod or a container to this many bytes, if no cgroup does. 0 removes the limit."""
+        # The limit of the node's own cgroup, whose name is "", is enforced by the agent's evictions instead.
         if group and limit and "memory" in self._forker.cgroups.missing_controllers:
             self._memory_limits[group] = limit
             self._memory.measure_soon()
@@ -347,38 +371,45 @@ class Supervisor(StatePart):
             self._memory_limits.pop(group, None)
 
     def check_memory(self, group: str, limit: int) -> None:
-        """Refuses a new limit for which `limit_memory` would kill at once. Raises: OSError, EBUSY."""
+        """Refuses a new limit for which `limit_memory` would kill at once. Raises: OSError with EBUSY."""
         if limit and "memory" in self._forker.cgroups.missing_controllers:
-            inside = memory_limits.processes_in(group, self._limited(group))
-            if memory_limits.used_by(inside.values(), limit) > limit:
+            in_group = memory_limits.processes_in(group, self._limited_containers(group))
+            if memory_limits.used_by(in_group.values(), limit) > limit:
                 raise OSError(errno.EBUSY, "more memory is in use")
 
-    def _limited(self, *more: str) -> dict[Process, list[int]]:
-        """The processes of each running container that has such a limit, or is in a group of `more`."""
-        groups = {*self._memory_limits, *more}
+    def _limited_containers(self, *more_groups: str) -> dict[SpawnedProcess, list[int]]:
+        """Returns the pids of each running container under such a limit, or in one of these cgroups."""
+        groups = {*self._memory_limits, *more_groups}
         cgroups = self._forker.cgroups
-        running = (each for each in self.processes.values() if not (each.inside or each.ended or each.killed))
+        running = (
+            each
+            for each in self.processes.values()
+            if not (each.parent_container or each.ended or each.killed)
+        )
         limited = [each for each in running if each.pod in groups or each.group in groups]
         if cgroups.version:
             return {each: cgroups.processes(each.group) for each in limited}
         tagged: dict[int, list[int]] = {}
-        for pid, mark in process_tags.tagged():
+        for pid, mark in process_tags.tagged_processes():
             tagged.setdefault(mark, []).append(pid)
         return {each: tagged.get(process_tags.mark_of(each.tag), []) for each in limited}
 
     # -- kills -----------------------------------------------------------------------------------
 
-    def kill(self, process: Process) -> None:
-        """Kills all processes of a container, or a command. `check_ending` kills those that were missed."""
+    def kill(self, process: SpawnedProcess) -> None:
+        """Kills all processes of a container. `check_ending` kills any that were missed.
+
+        Pass a command only if its container is being killed too, because this also kills that container.
+        """
         process.killed = True
         process.kill()
-        if not process.inside:
+        if not process.parent_container:
             self._forker.cgroups.thaw(process.group)
         self._check_at = 0.0
         self._recheck_s = RECHECK_S
-        if process.own_pids:
+        if process.has_pid_namespace:
             return
-        if process.inside or not self._forker.cgroups.kill(process.group):
+        if process.parent_container or not self._forker.cgroups.kill(process.group):
             for pid in self._members(process):
                 process_tags.kill(pid, process.tag)
 
@@ -391,12 +422,12 @@ class Supervisor(StatePart):
             else:
                 self.kill(process)
 
-    def hang_up(self, process: Process) -> None:
-        """Ends a command whose caller has gone."""
+    def hang_up(self, process: SpawnedProcess) -> None:
+        """Ends a command whose client has disconnected."""
         process.hang_up(_HANG_UP_MS)
 
     def hang_up_all(self) -> None:
-        """Ends every command whose streams the agent had: it has gone."""
+        """Ends every interactive command, because the agent that had its streams has disconnected."""
         for process in self.processes.values():
             if process.interactive:
                 self.hang_up(process)

@@ -1,6 +1,7 @@
-"""Linux system calls that Python's standard library lacks (os.unshare and os.setns came with 3.12).
+"""Linux system calls that Python's standard library lacks, through ctypes. They raise OSError on failure.
 
-conda's Python is built for old systems, and also lacks memfd_create and the calls on pidfds.
+os.unshare and os.setns only came with Python 3.12. conda's Python is built for old systems, and also lacks
+memfd_create and the calls on pidfds.
 """
 
 import ctypes
@@ -31,7 +32,7 @@ MS_PRIVATE = 0x40000
 MS_SLAVE = 0x80000
 MS_SHARED = 0x100000
 MS_STRICTATIME = 0x1000000
-MS_HARMLESS = MS_NOSUID | MS_NODEV | MS_NOEXEC
+MS_NOSUID_NODEV_NOEXEC = MS_NOSUID | MS_NODEV | MS_NOEXEC
 MNT_DETACH = 0x2
 
 _PR_SET_PDEATHSIG = 1
@@ -52,7 +53,7 @@ _SYS_MOVE_MOUNT = 429
 _SYS_MOUNT_SETATTR = 442
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
-# By the beginning of the machine's name: for programs of 32 and of 64 bits.
+# (the number for 32-bit programs, the number for 64-bit programs), by prefixes of the machine's name.
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
 _KEYCTL_JOIN_SESSION_KEYRING = 1
@@ -62,6 +63,7 @@ _BPF_PROG_TYPE_CGROUP_DEVICE = 15
 _BPF_CGROUP_DEVICE = 6
 _BPF_F_ALLOW_MULTI = 2
 _MFD_CLOEXEC = 1
+_AT_FDCWD = -100
 _OPEN_TREE_CLONE = 1
 _MOVE_MOUNT_F_EMPTY_PATH = 4
 _AT_EMPTY_PATH = 0x1000
@@ -84,7 +86,7 @@ _libc.sethostname.argtypes = (ctypes.c_char_p, ctypes.c_size_t)
 _libc.capget.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 _libc.capset.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 
-# Made once, because ctypes makes a new type for each size of buffer, which takes long.
+# The buffer for capget. It is created once, because ctypes makes a new type for each size, which is slow.
 _capabilities = ctypes.create_string_buffer(24)
 
 
@@ -103,32 +105,32 @@ def is_host_root() -> bool:
 
 
 def advise(start: int, length: int, advice: int) -> None:
-    """madvise(2). Advice is optional, so a kernel may refuse it."""
+    """Calls madvise(2). Errors are ignored, because advice is optional."""
     _libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), advice)
 
 
 def resident_pages(start: int, length: int) -> bytes:
-    """mincore(2): a byte for each page, which is 0 unless the page is in memory."""
-    found = ctypes.create_string_buffer(length // os.sysconf("SC_PAGE_SIZE"))
-    _libc.mincore(ctypes.c_void_p(start), ctypes.c_size_t(length), found)
-    return found.raw
+    """Calls mincore(2). Returns a byte for each page, which is 0 unless the page is in memory."""
+    residency = ctypes.create_string_buffer(length // os.sysconf("SC_PAGE_SIZE"))
+    _libc.mincore(ctypes.c_void_p(start), ctypes.c_size_t(length), residency)
+    return residency.raw
 
 
 def pidfd_open(pid: int) -> int:
-    """A descriptor of a process, readable once it has ended."""
+    """Returns a file descriptor of a process, which becomes readable when the process has ended."""
     fd: int = _libc.syscall(_SYS_PIDFD_OPEN, ctypes.c_long(pid), ctypes.c_long(0))
     _check(fd, "pidfd_open")
     return fd
 
 
 def pidfd_send_signal(fd: int, signal: int) -> None:
-    """Unlike kill, it never reaches a later process with the same pid."""
+    """Signals a process by its pidfd. Unlike kill, it never reaches a later process with the same pid."""
     arguments = ctypes.c_long(fd), ctypes.c_long(signal), None, ctypes.c_long(0)
     _check(_libc.syscall(_SYS_PIDFD_SEND_SIGNAL, *arguments), "pidfd_send_signal")
 
 
 def memfd_create(name: str) -> int:
-    """A file in memory, closed on exec."""
+    """Returns the descriptor of a new file in memory, which is closed on exec."""
     fd: int = _libc.memfd_create(name.encode(), _MFD_CLOEXEC)
     _check(fd, "memfd_create")
     return fd
@@ -145,7 +147,7 @@ def setns(fd: int, kind: int) -> None:
 
 
 def mount(source: str, target: str, filesystem: str = "", flags: int = 0, data: str = "") -> None:
-    """mount(2). os.fsencode keeps paths that are not UTF-8."""
+    """Calls mount(2). Paths need not be valid UTF-8."""
     _check(
         _libc.mount(
             os.fsencode(source),
@@ -158,32 +160,32 @@ def mount(source: str, target: str, filesystem: str = "", flags: int = 0, data: 
     )
 
 
-def clone_mount(place: str, *, recursive: bool = False) -> int:
-    """open_tree(2): a copy of a mount, as a descriptor that can be attached in another mount namespace.
+def clone_mount(mount_point: str, *, recursive: bool = False) -> int:
+    """Calls open_tree(2). Returns a detached copy of a mount, which can be attached in any mount namespace.
 
-    recursive: with the mounts below it. Raises: OSError, also where the kernel is older than 5.2.
+    With `recursive`, the copy includes the mounts below it. Needs Linux 5.2.
     """
-    here = ctypes.c_long(-100)
-    path = ctypes.c_char_p(os.fsencode(place))
+    cwd = ctypes.c_long(_AT_FDCWD)
+    path = ctypes.c_char_p(os.fsencode(mount_point))
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC | (_AT_RECURSIVE if recursive else 0)
-    fd: int = _libc.syscall(_SYS_OPEN_TREE, here, path, ctypes.c_long(flags))
-    _check(fd, f"open_tree {place}")
+    fd: int = _libc.syscall(_SYS_OPEN_TREE, cwd, path, ctypes.c_long(flags))
+    _check(fd, f"open_tree {mount_point}")
     return fd
 
 
-def attach_mount(fd: int, place: str) -> None:
-    """move_mount(2): attaches what `clone_mount` returned. Raises: OSError."""
-    here = ctypes.c_long(-100)
-    path = ctypes.c_char_p(os.fsencode(place))
+def attach_mount(fd: int, mount_point: str) -> None:
+    """Calls move_mount(2) to attach a mount that `clone_mount` has returned."""
+    cwd = ctypes.c_long(_AT_FDCWD)
+    path = ctypes.c_char_p(os.fsencode(mount_point))
     flags = _MOVE_MOUNT_F_EMPTY_PATH
-    arguments = ctypes.c_long(fd), ctypes.c_char_p(b""), here, path, ctypes.c_long(flags)
-    _check(_libc.syscall(_SYS_MOVE_MOUNT, *arguments), f"move_mount {place}")
+    arguments = ctypes.c_long(fd), ctypes.c_char_p(b""), cwd, path, ctypes.c_long(flags)
+    _check(_libc.syscall(_SYS_MOVE_MOUNT, *arguments), f"move_mount {mount_point}")
 
 
 def map_ids(fd: int, user_namespace: int) -> None:
-    """mount_setattr(2): what `clone_mount` returned shows each id on the disk as that id of a user namespace.
+    """Makes a mount from `clone_mount` ID-mapped: each id on the disk appears as that id of a user namespace.
 
-    If a mount below it cannot map ids, only the top one does. Raises: OSError.
+    If a mount below it cannot map ids, only the top mount is mapped. Source: mount_setattr(2).
     """
     attributes = struct.pack("QQQQ", _MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
     for flags in (_AT_EMPTY_PATH | _AT_RECURSIVE, _AT_EMPTY_PATH):
@@ -210,7 +212,7 @@ def set_hostname(name: str) -> None:
 
 
 def set_file_user(user: int, group: int) -> tuple[int, int]:
-    """setfsuid(2) and setfsgid(2); the ids before. A change from root takes the capabilities for files."""
+    """Calls setfsuid(2) and setfsgid(2), and returns the old ids. Leaving root drops file capabilities."""
     group_before = _libc.setfsgid(group)
     return _libc.setfsuid(user), group_before
 
@@ -221,7 +223,7 @@ def become_subreaper() -> None:
 
 
 def set_parent_death_signal(signal: int) -> None:
-    """The kernel sends `signal` to this process when its parent dies."""
+    """Makes the kernel send `signal` to this process when its parent dies."""
     _check(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "prctl")
 
 
@@ -231,18 +233,18 @@ def forbid_tracing() -> None:
 
 
 def ptrace(request: int, pid: int, data: int) -> None:
-    """ptrace(2), for requests that take no address."""
+    """Calls ptrace(2), for requests that take no address."""
     _check(_libc.ptrace(request, pid, None, data), "ptrace")
 
 
 def leave_session_keyring() -> None:
     """Gives this process a session keyring of its own, in place of the one with its parent's keys."""
     join = ctypes.c_long(_KEYCTL_JOIN_SESSION_KEYRING)
-    _check(_libc.syscall(_number_of("keyctl", _SYS_KEYCTL), join, None), "keyctl")
+    _check(_libc.syscall(_syscall_number("keyctl", _SYS_KEYCTL), join, None), "keyctl")
 
 
 def set_process_name(name: str) -> None:
-    """What ps shows as the command's short name. Bound: 15 bytes."""
+    """Sets the short name that ps shows for this process, cut to 15 bytes."""
     text = ctypes.create_string_buffer(name.encode()[:15] + b"\0")
     _check(_libc.prctl(_PR_SET_NAME, ctypes.addressof(text), 0, 0, 0), "prctl")
 
@@ -253,33 +255,35 @@ def mount_read_only(target: str) -> None:
 
 
 def restrict_mounts(opened: str, target: str, flag: int) -> None:
-    """Adds flags such as MS_RDONLY to the mount at `target` and all below it. opened: leads there too.
+    """Adds flags such as MS_RDONLY to the mount at `target` and to all mounts below it.
 
-    Before Linux 5.12, which has mount_setattr(2), each mount is remounted.
+    `opened` is another path to the same mount, such as /proc/self/fd/N, or else `target` again. Before Linux
+    5.12, which added mount_setattr(2), each mount is remounted.
     """
     if not _set_attributes(opened, flag, 0, _AT_RECURSIVE):
-        for place in (each.point for each in mountinfo.read()):
-            if place == target or place.startswith(target.rstrip("/") + "/"):
-                change_mount(place, add=flag)
+        for mount_point in (each.point for each in mountinfo.read()):
+            if mount_point == target or mount_point.startswith(target.rstrip("/") + "/"):
+                change_mount(mount_point, add=flag)
 
 
-def change_mount(place: str, *, add: int = 0, clear: int = 0) -> None:
+def change_mount(mount_point: str, *, add: int = 0, clear: int = 0) -> None:
     """Sets and clears MS_RDONLY, MS_NOSUID, MS_NODEV or MS_NOEXEC of one mount. Other flags stay."""
-    if not _set_attributes(place, add, clear, 0):
+    if not _set_attributes(mount_point, add, clear, 0):
         # A remount clears the flags that it does not name.
-        kept = os.statvfs(place).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC) & ~clear
-        mount("", place, "", MS_BIND | MS_REMOUNT | add | kept)
+        kept = os.statvfs(mount_point).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC) & ~clear
+        mount("", mount_point, "", MS_BIND | MS_REMOUNT | add | kept)
 
 
-def _set_attributes(place: str, add: int, clear: int, flags: int) -> bool:
+def _set_attributes(mount_point: str, add: int, clear: int, flags: int) -> bool:
+    """Calls mount_setattr(2), and returns whether it has succeeded."""
     attributes = struct.pack("QQQQ", add, clear, 0, 0)
-    path = ctypes.c_char_p(os.fsencode(place))
-    arguments = ctypes.c_long(-100), path, flags, attributes, ctypes.c_size_t(32)
+    path = ctypes.c_char_p(os.fsencode(mount_point))
+    arguments = ctypes.c_long(_AT_FDCWD), path, flags, attributes, ctypes.c_size_t(32)
     return not _libc.syscall(_SYS_MOUNT_SETATTR, *arguments)
 
 
 def drop_from_bounding_set(capability: int) -> bool:
-    """Denies a capability to all programs that this process will run. False if the kernel lacks it."""
+    """Denies a capability to all programs that this process will run. Returns False for an unknown one."""
     if _libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0) < 0:
         if ctypes.get_errno() == errno.EINVAL:
             return False
@@ -293,19 +297,20 @@ def keep_capabilities() -> None:
 
 
 def set_capabilities(mask: int, *, is_ambient: bool = False) -> None:
-    """Keeps at most these capabilities, permitted and effective. Only ambient ones are inheritable."""
+    """Sets the permitted and effective capabilities. `is_ambient` makes them ambient too."""
     header = struct.pack("<Ii", _CAPABILITY_VERSION_3, 0)
     _check(_libc.capget(header, _capabilities), "capget")
-    # Even root may lack some.
-    _, low, _, _, high, _ = struct.unpack("<6I", _capabilities.raw)
-    mask &= low | high << 32
+    # Each half is (effective, permitted, inheritable). Even root may lack some permitted capabilities.
+    _, permitted_low, _, _, permitted_high, _ = struct.unpack("<6I", _capabilities.raw)
+    mask &= permitted_low | permitted_high << 32
     low = mask & 0xFFFFFFFF
     high = mask >> 32
-    sets = struct.pack("<6I", low, low, low * is_ambient, high, high, high * is_ambient)
+    sets = struct.pack("<6I", low, low, low if is_ambient else 0, high, high, high if is_ambient else 0)
     _check(_libc.capset(header, sets), "capset")
-    for capability in range(mask.bit_length() * is_ambient):
-        if mask >> capability & 1:
-            _check(_libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, capability, 0, 0), "prctl")
+    if is_ambient:
+        for capability in range(mask.bit_length()):
+            if mask >> capability & 1:
+                _check(_libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, capability, 0, 0), "prctl")
 
 
 def forbid_new_privileges() -> None:
@@ -320,8 +325,8 @@ def filter_system_calls(program: bytes) -> None:
 
 
 def filter_devices(group: int, program: bytes) -> None:
-    """Attaches a BPF program of the type CGROUP_DEVICE to an open control group, beside any others."""
-    # union bpf_attr for each command. The kernel wants a licence, and takes an empty one.
+    """Attaches a BPF program of the type CGROUP_DEVICE to an open cgroup directory, beside any others."""
+    # Each command takes its form of union bpf_attr. The kernel requires a licence, and accepts an empty one.
     licence = b"\0"
     load = struct.pack(
         "=IIQQ", _BPF_PROG_TYPE_CGROUP_DEVICE, len(program) // 8, *map(_address, (program, licence))
@@ -333,23 +338,24 @@ def filter_devices(group: int, program: bytes) -> None:
         os.close(fd)
 
 
-def _number_of(name: str, numbers: dict[tuple[str, ...], tuple[int, int]]) -> int:
-    # A 64-bit kernel may run a Python of 32 bits, which has other numbers.
+def _syscall_number(name: str, numbers: dict[tuple[str, ...], tuple[int, int]]) -> int:
+    """Returns the number of a system call for this machine and this Python."""
+    # A 64-bit kernel may run a 32-bit Python, which has other numbers.
     machine = os.uname().machine
-    is_wide = struct.calcsize("P") == 8
-    for names, pair in numbers.items():
-        if machine.startswith(names):
-            return pair[is_wide]
+    is_64_bit = struct.calcsize("P") == 8
+    for prefixes, (number_32, number_64) in numbers.items():
+        if machine.startswith(prefixes):
+            return number_64 if is_64_bit else number_32
     raise OSError(errno.ENOSYS, f"{name}: its number on {machine} is unknown")
 
 
 def _bpf(command: int, attributes: bytes) -> int:
-    number = _number_of("bpf", _SYS_BPF)
+    number = _syscall_number("bpf", _SYS_BPF)
     result: int = _libc.syscall(number, ctypes.c_long(command), attributes, ctypes.c_size_t(len(attributes)))
     _check(result, "bpf")
     return result
 
 
 def _address(data: bytes) -> int:
-    """The address of the bytes. The caller keeps a reference to them meanwhile."""
+    """Returns the address of the bytes. The caller must keep a reference to them while it is in use."""
     return ctypes.cast(ctypes.c_char_p(data), ctypes.c_void_p).value or 0

@@ -82,7 +82,7 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     stopped: set[int] = set()
     listed: list[int] | None = None
     while True:
-        before, listed = listed, [pid for pid, mark in process_tags.tagged() if mark in marks]
+        before, listed = listed, [pid for pid, mark in process_tags.tagged_processes() if mark in marks]
         running = [pid for pid in listed if not _is_still(pid)]
         if not running:
             # The list must be stable, because a process may have forked between being listed and being
@@ -122,7 +122,7 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     freezer.thaw(Path(lock).read_text().splitlines())
     switch_of = {int(pid): freezer.switch_of(int(pid)) for pid in pids}
     switches = list(filter(None, switch_of.values()))
-    marks = {mark for pid, mark in process_tags.tagged() if switch_of.get(pid) == ""}
+    marks = {mark for pid, mark in process_tags.tagged_processes() if switch_of.get(pid) == ""}
     # A volume on a full disk must be copied too.
     with contextlib.suppress(OSError):
         os.write(note, "".join(f"{switch}\n" for switch in switches).encode())

@@ -387,7 +387,7 @@ def test_a_container_goes_on_when_the_process_that_froze_it_is_killed(container,
 @needs_root
 def test_the_spawner_can_kill_a_frozen_container(container, tmp_path):
     process, tag = container
-    groups = Cgroups.of(tag)
+    groups = Cgroups.create(tag)
     try:
         groups.make("pod", {})
         groups.make("pod/main.1", {})

@@ -4,12 +4,12 @@ import os
 from pathlib import Path
 
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.runtime.spawner.capture import LogFile
+from orchestra_agent.runtime.spawner.capture import RotatingLogFile
 
 
 def test_lost_bytes_are_reported_once_the_disk_has_room(tmp_path: Path) -> None:
     path = tmp_path / "1.log"
-    log = LogFile(str(path), 1 << 20, 2)
+    log = RotatingLogFile(str(path), 1 << 20, 2)
     log.write(b"first\n")
     (place,) = (fd for fd in map(int, os.listdir("/proc/self/fd")) if _file_of(fd) == str(path))
     kept, full = os.dup(place), os.open("/dev/full", os.O_WRONLY)
@@ -28,7 +28,7 @@ def test_lost_bytes_are_reported_once_the_disk_has_room(tmp_path: Path) -> None:
 
 def test_a_truncated_renamed_or_removed_log_continues_under_its_name(tmp_path: Path) -> None:
     path = tmp_path / "main" / "1.log"
-    log = LogFile(str(path), 100, 3)
+    log = RotatingLogFile(str(path), 100, 3)
     log.write(b"x" * 89 + b"\n")
     os.truncate(path, 0)
     # Fills the file up to its limit, without a rotation.

@@ -65,7 +65,7 @@ def second_version(root: Path, own: str = "/", controllers: str = "cpuset cpu io
 
 
 def test_v1_has_a_group_for_each_controller_below_the_agents_own(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, first_version(tmp_path))
+    groups = Cgroups.create(TAG, first_version(tmp_path))
     assert (groups.version, groups.missing) == (1, "")
     groups.make("pod", {"pids": 100})
     groups.make("pod/main.1", {"cpu_request": 500, "cpu_limit": 1500, "memory": 1 << 20})
@@ -85,7 +85,7 @@ def test_v1_has_a_group_for_each_controller_below_the_agents_own(tmp_path: Path)
 
 
 def test_v2_has_one_group(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, second_version(tmp_path))
+    groups = Cgroups.create(TAG, second_version(tmp_path))
     assert (groups.version, groups.missing, groups.missing_controllers) == (2, "", [])
     groups.make("pod", {"memory": 0, "cpu_limit": 0})
     groups.limit("pod", {"memory": 0, "cpu_limit": 0})
@@ -103,14 +103,14 @@ def test_v2_has_one_group(tmp_path: Path) -> None:
 
 
 def test_a_limit_below_current_memory_usage_is_refused(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, second_version(tmp_path))
+    groups = Cgroups.create(TAG, second_version(tmp_path))
     (tmp_path / "unified" / NODE / "pod" / "memory.current").write_text("5000\n")
     with pytest.raises(OSError, match="more memory is in use"):
         groups.limit("pod", {"memory": 4096})
 
 
 def test_v2_changes_the_cpu_limit_unless_a_lower_memory_limit_is_refused(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, second_version(tmp_path))
+    groups = Cgroups.create(TAG, second_version(tmp_path))
     run = tmp_path / "unified" / NODE / "pod" / "main.1"
     groups.limit("pod/main.1", {"cpu_limit": 600, "memory": 8192})
     (run / "memory.current").write_text("12288\n")
@@ -122,7 +122,7 @@ def test_v2_changes_the_cpu_limit_unless_a_lower_memory_limit_is_refused(tmp_pat
 
 
 def test_v2_usage_and_oom_kills_are_read(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, second_version(tmp_path))
+    groups = Cgroups.create(TAG, second_version(tmp_path))
     run = tmp_path / "unified" / NODE / "pod" / "main.1"
     (run / "cpu.stat").write_text("usage_usec 2500000\nuser_usec 1\n")
     (run / "memory.current").write_text("9000\n")
@@ -136,13 +136,13 @@ def test_v2_usage_and_oom_kills_are_read(tmp_path: Path) -> None:
 
 
 def test_a_missing_controller_is_named(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, second_version(tmp_path, controllers="memory pids"))
+    groups = Cgroups.create(TAG, second_version(tmp_path, controllers="memory pids"))
     assert (groups.version, groups.missing) == (2, "no cpu controller")
 
 
 def test_other_controllers_are_used_without_a_memory_controller(tmp_path: Path) -> None:
     """The default of Raspberry Pi OS."""
-    groups = Cgroups.of(TAG, second_version(tmp_path, controllers="cpuset cpu io pids"))
+    groups = Cgroups.create(TAG, second_version(tmp_path, controllers="cpuset cpu io pids"))
     assert (groups.version, groups.missing) == (2, "no memory controller")
     assert (groups.missing_controllers, groups.measures_usage) == (["memory"], False)
     groups.make("pod", {"pids": 100, "memory": 1 << 20})
@@ -156,11 +156,11 @@ def test_v1_works_with_a_missing_controller(tmp_path: Path) -> None:
     told = Path(first_version(tmp_path))
     lines = (told / "mountinfo").read_text().splitlines()
     (told / "mountinfo").write_text("\n".join(line for line in lines if not line.endswith(",cpuacct")))
-    groups = Cgroups.of(TAG, str(told))
+    groups = Cgroups.create(TAG, str(told))
     # All limits are enforced, but cpu time is not counted.
     assert (groups.version, groups.missing_controllers, groups.measures_usage) == (1, [], False)
     (told / "mountinfo").write_text("\n".join(line for line in lines if not line.endswith(",memory")))
-    groups = Cgroups.of(TAG, str(told))
+    groups = Cgroups.create(TAG, str(told))
     assert (groups.version, groups.missing_controllers) == (1, ["memory"])
     groups.make("pod/main.1", {"cpu_request": 500, "memory": 1 << 20, "pids": 7})
     assert (tmp_path / "pids" / "service" / NODE / "pod" / "main.1" / "pids.max").read_text() == "7"
@@ -201,12 +201,12 @@ def test_the_other_version_is_used_when_one_fails(tmp_path: Path) -> None:
     with (told / "mountinfo").open("a") as mounts, (told / "cgroup").open("a") as own:
         mounts.write(f"40 29 0:30 / {unified} rw - cgroup2 cgroup2 rw\n")
         own.write("0::/\n")
-    groups = Cgroups.of(TAG, str(told))
+    groups = Cgroups.create(TAG, str(told))
     assert (groups.version, groups.missing) == (1, "")
 
 
 def test_without_control_groups_all_methods_do_nothing(tmp_path: Path) -> None:
-    groups = Cgroups.of(TAG, proc(tmp_path, [], ["0::/"]))
+    groups = Cgroups.create(TAG, proc(tmp_path, [], ["0::/"]))
     assert (groups.version, groups.measures_usage) == (0, False)
     assert groups.missing == "no control groups are mounted"
     groups.make("pod", {"memory": 1})

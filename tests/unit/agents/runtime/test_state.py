@@ -8,8 +8,9 @@ from typing import Any, Self
 import pytest
 
 from orchestra_agent.runtime.spawner.daemon import STATE_CLASSES
+from orchestra_agent.runtime.spawner.defaults import blank_config
 from orchestra_agent.runtime.spawner.forker import Forker
-from orchestra_agent.runtime.spawner.process import Process
+from orchestra_agent.runtime.spawner.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.state import Serializable, pack, unpack
 
@@ -84,7 +85,7 @@ def test_every_class_can_be_stored(kind: type[Serializable]) -> None:
 def test_containers_round_trip() -> None:
     sandbox = Sandbox.empty()
     sandbox.pod, sandbox.leased = "p", True
-    process = Process("p/c/1", "p", 7, 8, -1, {"id": 9, "env": {"A": "b"}})
+    process = SpawnedProcess("p/c/1", "p", 7, 8, -1, {**blank_config(), "id": 9, "env": {"A": "b"}})
     process.output += b"said"
     forker = Forker.empty()
     first = forker.next_tag()
@@ -131,7 +132,7 @@ def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None
         process = spawner._supervisor.processes[name]
         fields = stored["state"]
         assert (process.id, process.pid, process.pause_pid) == (name, fields["pid"], fields["pause"])
-        assert process.filter == fields["filter"]["bytes"].encode("latin-1")
+        assert process.seccomp_filter == fields["filter"]["bytes"].encode("latin-1")
     # Whether to fork a process ahead, which each version decides itself.
     old["state"].pop("_unready", None)
     assert is_covered(old, new)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
 from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log, read_positioned
-from orchestra_agent.runtime.spawner.capture import Capture, LogFile, stamp
+from orchestra_agent.runtime.spawner.capture import Capture, RotatingLogFile, stamp
 
 STAMP = "2026-01-02T03:04:05.{:09d}Z"
 
@@ -118,7 +118,7 @@ async def test_a_position_in_a_truncated_file_starts_at_its_beginning(tmp_path: 
 def captured(tmp_path: Path, chunks: list[bytes], bytes_max: int = 1 << 20) -> list[Path]:
     read_fd, write_fd = os.pipe()
     os.set_blocking(read_fd, False)
-    log = LogFile(str(tmp_path / "1.log"), bytes_max, 5)
+    log = RotatingLogFile(str(tmp_path / "1.log"), bytes_max, 5)
     capture = Capture(read_fd, b"stdout", log)
     for chunk in chunks:
         for start in range(0, len(chunk), 60_000):
@@ -165,14 +165,14 @@ def test_files_are_rotated_and_the_oldest_are_dropped(tmp_path: Path) -> None:
 def test_a_full_disk_loses_output(tmp_path: Path) -> None:
     if not os.path.exists("/dev/full"):
         raise AssertionError("this test needs /dev/full")
-    log = LogFile("/dev/full", 1 << 20, 1)
+    log = RotatingLogFile("/dev/full", 1 << 20, 1)
     log.write(b"lost\n")
     assert log.lost_bytes == 5
     log.close()
 
 
 def test_a_partly_written_record_is_removed(tmp_path: Path) -> None:
-    log = LogFile(str(tmp_path / "1.log"), 1 << 20, 1)
+    log = RotatingLogFile(str(tmp_path / "1.log"), 1 << 20, 1)
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (15, hard))
     try:

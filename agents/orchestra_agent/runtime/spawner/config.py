@@ -1,0 +1,44 @@
+"""The type of the configuration that the spawner passes to each forked child: a request and its additions.
+
+Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`. `defaults` creates
+configurations, `forker` fills in the additions, and `child` acts on them. As with the messages in `protocol`,
+every key is always present, and is read by subscript so that mypy checks its spelling.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import TypedDict
+
+from orchestra_agent.runtime.spawner.protocol import ReceivedStart
+
+# What a container sees at /sys/fs/cgroup: a list of mounts, and whether it gets a cgroup namespace. Each
+# mount is (its name below /sys/fs/cgroup or "" for that directory itself, a cgroup's directory, writable).
+CgroupView = tuple[Sequence[tuple[str, str, bool]], bool]
+
+
+class SpawnerDecisions(TypedDict):
+    """What the spawner adds to a request on its way to the forked child. None of it is on the wire."""
+
+    # The compiled seccomp filter, or b"" for none.
+    seccomp_filter: bytes
+    # For an image, what to mount at /sys/fs/cgroup.
+    cgroup_view: CgroupView
+    # The files that the child writes to in order to join its cgroups. For a preforked process this is a
+    # generator, which first waits until the cgroups exist.
+    cgroup_files: Iterable[str]
+    # For a command, the cgroup to join. "" stands for the container's own.
+    cgroup: str
+    # For a command, a descriptor of its container's cgroup namespace; -1 if there is none to join.
+    cgroup_namespace_fd: int
+    # Whether the image and the volumes are mounted with nodev, because no cgroup restricts devices.
+    no_devices_in_volumes: bool
+    # The spawner's directory in /proc, if mounts propagate in a volume of the container. Otherwise "".
+    spawner_proc: str
+    # Whether the child creates its terminal itself, in the container's /dev/pts.
+    own_terminal: bool
+    # If the child only builds the root file system for another process, the socket through which it passes
+    # on its mount namespace (see `user_namespace_start`). Otherwise -1.
+    hand_over_fd: int
+
+
+class ProcessConfig(ReceivedStart, SpawnerDecisions):
+    """Everything that a forked child needs in order to become a container, or a command in a container."""

@@ -1,0 +1,75 @@
+"""Completes the agent's requests with the keys that an agent of an older version does not send.
+
+The rest of the spawner can then read every key by subscript, which mypy checks. `protocol` documents the
+keys. All requests share the default values, so no code may change one of them in place.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from orchestra_agent.runtime.spawner import protocol
+    from orchestra_agent.runtime.spawner.config import ProcessConfig, SpawnerDecisions
+
+_OPEN: protocol.OpenOptions = {
+    "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
+    "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
+    "user_ids": "",
+}  # fmt: skip
+_START: protocol.StartOptions = {
+    "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
+    "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
+    "security": None,
+}  # fmt: skip
+_EXECUTE: protocol.ExecuteOptions = {"streams": None}
+_STATS: protocol.StatsOptions = {"pod": ""}
+_REMEMBER: protocol.RememberOptions = {"settled": ()}
+_DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
+_LIST: protocol.ListOptions = {"agent": "", "try_users": False}
+# The default keys of each operation that has any.
+_BY_OPERATION: dict[str, Mapping[str, object]] = {
+    "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
+    "bequeath": _DEATH_NOTICE, "list": _LIST,
+}  # fmt: skip
+
+_SECURITY: protocol.SecuritySettings = {
+    "user": None, "group": None, "groups": (), "named_groups": False, "capabilities": 0, "privileged": False,
+    "new_privileges": False, "read_only": False, "unmasked": False, "seccomp": "", "devices": (),
+    "image_user": "", "confined": False, "keeps_groups": False, "of_image": False, "apparmor": "",
+    "hides_accounts": False, "is_ambient": False, "is_batch": False,
+}  # fmt: skip
+_DECISIONS: SpawnerDecisions = {
+    "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
+    "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,
+    "hand_over_fd": -1,
+}  # fmt: skip
+
+
+def completed_request(request: Mapping[str, object], op: str) -> dict[str, object]:
+    """Returns a copy of a request with every key of its operation."""
+    return {**_BY_OPERATION.get(op, {}), **request}
+
+
+def blank_config() -> ProcessConfig:
+    """Returns a configuration in which every key is empty or has its default."""
+    return {
+        **_START, **_DECISIONS, "op": "", "id": None, "container": "", "pod": "", "argv": [], "env": {},
+        "log": "", "log_bytes_max": 0, "log_files_max": 0,
+    }  # fmt: skip
+
+
+def container_config(request: protocol.ReceivedStart) -> ProcessConfig:
+    """Returns the configuration for a request to start a container."""
+    return {**request, **_DECISIONS, "security": completed_security(request["security"])}
+
+
+def completed_security(security: protocol.SecuritySettings | None) -> protocol.SecuritySettings | None:
+    """Returns a copy of the settings with the keys that an older agent or spawner has left out."""
+    return {**_SECURITY, **security} if security else None
+
+
+def security_of(config: ProcessConfig) -> protocol.SecuritySettings:
+    """Returns the security settings. For a process without any, every option in the result is off."""
+    return config["security"] or _SECURITY

@@ -1,0 +1,557 @@
+"""The messages between the agent and its spawner, as TypedDicts that mypy checks on both sides.
+
+Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`.
+
+**Framing.** A frame on the Unix socket is a big-endian length of 4 bytes, followed by one JSON object. File
+descriptors travel with the first byte of their frame (SCM_RIGHTS). The agent sends requests, and the spawner
+handles them in order. It sends one reply to each request whose `id` is not null, possibly much later. It also
+sends events, which have no `id`.
+
+**Versions.** The two sides usually run the same version, because an agent upgrades its spawner when it
+connects. They differ if that upgrade fails, or if the package is replaced while an agent runs. So no key is
+ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner from `defaults`,
+the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
+
+After that step every key is present. Read a key as `message["key"]` and never with `.get()`, because mypy
+accepts a misspelled key in `.get()`.
+
+The overloads of `SpawnerClient.call` pair each operation with its request and reply. In the spawner, the
+method `Spawner._do_<op>` handles it.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, NotRequired, TypedDict
+
+# -- parts of requests ---------------------------------------------------------------------------
+
+# Resource limits, in which 0 means no limit. cpu_request and cpu_limit are in thousandths of a core, memory
+# is in bytes, and pids counts processes and threads. An agent always sends all four.
+LimitName = Literal["cpu_request", "cpu_limit", "memory", "pids"]
+LimitValues = Mapping[LimitName, int]
+
+# The fields of `contract.VolumeMount`, as a JSON array: source, target, read_only, volume, follows_host,
+# kind, is_bidirectional, is_recursive, options. Up to version 0.4.0 a row has only the first five.
+MountRow = tuple[str, str, bool, str, bool] | tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
+
+
+class SecuritySettings(TypedDict):
+    """A container's user and privileges. Version 0.3.0 sends the keys up to `devices`."""
+
+    # The uid and the gid. None stands for the image's, or else for the agent's own.
+    user: int | None
+    group: int | None
+    # Supplementary groups.
+    groups: Sequence[int]
+    # Whether to add the groups that list the user in the container's /etc/group.
+    named_groups: bool
+    # A mask with one bit for each capability, by the kernel's numbers.
+    capabilities: int
+    # securityContext.privileged.
+    privileged: bool
+    # securityContext.allowPrivilegeEscalation: whether set-uid programs work.
+    new_privileges: bool
+    # securityContext.readOnlyRootFilesystem.
+    read_only: bool
+    # procMount: Unmasked, which leaves all of /proc and /sys visible.
+    unmasked: bool
+    # "default", "" for no filter, or the path of a profile below the agent's data directory.
+    seccomp: str
+    # Paths of the node's devices that also appear in the container's /dev.
+    devices: Sequence[str]
+    # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
+    image_user: str
+    # Whether the pod's namespace enforces a level of Pod Security, so that the node's files are hidden.
+    confined: bool
+    # Whether the process keeps the agent's supplementary groups instead of getting its own.
+    keeps_groups: bool
+    # Whether the container runs an image, as opposed to a program among the node's files.
+    of_image: bool
+    # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
+    apparmor: str
+    # Whether a volume covers the image's /etc/passwd or /etc/group.
+    hides_accounts: bool
+    # Whether the capabilities are ambient, so that a user other than root has them too.
+    is_ambient: bool
+    # Whether the process gets the scheduling policy SCHED_BATCH.
+    is_batch: bool
+
+
+class StreamSettings(TypedDict):
+    """The standard streams of an interactive command."""
+
+    # Whether the command gets a pipe as stdin.
+    stdin: bool
+    # Whether all three streams are one terminal.
+    tty: bool
+    # The terminal's size, or 0 if it is unknown.
+    rows: int
+    columns: int
+
+
+# -- requests ------------------------------------------------------------------------------------
+
+
+class Envelope(TypedDict):
+    """The keys that every request has beside those of its operation."""
+
+    # The name of the operation.
+    op: str
+    # The number that the reply will carry, or None if the agent wants no reply.
+    id: int | None
+
+
+class PodRequest(TypedDict):
+    """The request of `network`, `close` and `forget`."""
+
+    # The pod's uid.
+    pod: str
+
+
+class ContainerRequest(TypedDict):
+    """The request of `kill`, `attach`, `end_input` and `acknowledge`."""
+
+    # One run of a container, as POD_UID/CONTAINER/RUN.
+    container: str
+
+
+class OpenOptions(TypedDict):
+    """The keys of `open` that have defaults."""
+
+    # The host name in the pod's UTS namespace.
+    hostname: str
+    # shareProcessNamespace: whether all containers are in one PID namespace.
+    share_pids: bool
+    # The directory of each emptyDir in memory, and its size in bytes (0 for no limit).
+    tmpfs: Sequence[tuple[str, int]]
+    # The limits of the pod's cgroup.
+    limits: LimitValues
+    # Whether the pod is killed when the node's lease expires.
+    leased: bool
+    # Files that every container of the pod sees, such as /etc/hosts: the text of each, by its path.
+    files: Mapping[str, str]
+    # Whether the pod uses the node's UTS, PID or IPC namespace.
+    host_names: bool
+    host_pids: bool
+    host_ipc: bool
+    # Values by sysctl name, to set in the pod's namespaces.
+    sysctls: Mapping[str, str]
+    # Whether the pod gets an empty network namespace.
+    own_network: bool
+    # With `hostUsers: false`, the file that records the pod's range of user ids. Otherwise "".
+    user_ids: str
+
+
+class OpenRequest(PodRequest, OpenOptions):
+    """`open` creates a pod's sandbox, unless it exists."""
+
+
+class FileRequest(PodRequest):
+    """`file` asks for a descriptor to rewrite one of the `files` of `open`."""
+
+    # The file's path in the containers.
+    path: str
+
+
+class StartOptions(TypedDict):
+    """The keys of `start` that have defaults."""
+
+    # The working directory; "" stands for "/".
+    cwd: str
+    # An empty directory for the writable layer. With "" the layer is in memory.
+    scratch: str
+    # The limits of the container's cgroup.
+    limits: LimitValues
+    # The value for /proc/self/oom_score_adj.
+    oom_score: int
+    # Whether stdin stays open for `attach`.
+    stdin: bool
+    # Whether the standard streams are a terminal.
+    tty: bool
+    # The volume mounts.
+    mounts: Sequence[MountRow]
+    # The agent's directory in /proc, in whose mount namespace hostPath volumes are opened. It is "" unless
+    # the agent is root on the host.
+    agent: str
+    # A running container whose PID namespace this container joins (targetContainerName), or "".
+    beside: str
+    # What the root file system is made of: "node", "live", "programs" or "image" (see `contract.Root`).
+    base: str
+    # The directories of the image's layers, the lowest first.
+    layers: Sequence[str]
+    # With the base "programs", the paths of the node that the container sees.
+    shown: Sequence[str]
+    # The paths that the image declares with VOLUME.
+    image_volumes: Sequence[str]
+    # None leaves the container with the agent's own user and privileges.
+    security: SecuritySettings | None
+
+
+class StartRequest(PodRequest, ContainerRequest, StartOptions):
+    """`start` starts a container. The reply comes once its program runs, or has failed to."""
+
+    # The command line.
+    argv: list[str]
+    # The complete environment.
+    env: dict[str, str]
+    # The path of the log file.
+    log: str
+    # The size at which the log is rotated, and how many files are kept, including the current one.
+    log_bytes_max: int
+    log_files_max: int
+
+
+class ExecuteRequest(ContainerRequest):
+    """`execute` runs a command in a running container."""
+
+    # The command line.
+    argv: list[str]
+
+
+class ExecuteSyncRequest(ExecuteRequest):
+    """The form of `execute` for probes and hooks. The reply comes when the command has ended."""
+
+    # The command is killed after this time.
+    timeout_ms: int
+
+
+class ExecuteStreamingRequest(ExecuteRequest):
+    """The form of `execute` for `kubectl exec`. The reply comes when the command runs."""
+
+    # Which streams the agent gets descriptors of.
+    streams: StreamSettings
+
+
+class HangUpRequest(TypedDict):
+    """`hang_up` ends an interactive command whose client has disconnected."""
+
+    # The name from ExecuteStreamingReply.
+    command: str
+
+
+class SignalRequest(ContainerRequest):
+    """`signal` sends a container's main process its stop signal."""
+
+    # The signal's number.
+    signal: int
+
+
+class LimitRequest(TypedDict):
+    """`limit` changes the limits of a running container or pod."""
+
+    # A container, a pod's uid, or "" for all pods of the node together.
+    name: str
+    # The new limits.
+    limits: LimitValues
+
+
+class StatsOptions(TypedDict):
+    """`stats` asks for resource usage."""
+
+    # The uid of the pod to measure, or "" for all pods.
+    pod: str
+
+
+class RememberOptions(TypedDict):
+    """The key of `remember` that has a default."""
+
+    # Containers whose exits the checkpoint includes. The spawner forgets these exits.
+    settled: Sequence[str]
+
+
+class RememberRequest(PodRequest, RememberOptions):
+    """`remember` stores a pod's checkpoint in the spawner's memory, for the next agent."""
+
+    # The checkpoint, which the spawner does not interpret.
+    blob: str
+
+
+class DeathNoticeOptions(TypedDict):
+    """The keys of `bequeath` that have defaults."""
+
+    # How long the call is held open. With 0 it is made once.
+    stays_s: float
+    # The server's name, and the files of the CA bundle, the certificate and the key. Empty for plain text.
+    tls: Sequence[str]
+
+
+class DeathNoticeRequest(DeathNoticeOptions):
+    """`bequeath` sets the gRPC call that the spawner makes to a master if the agent dies."""
+
+    # The master's address.
+    host: str
+    port: int
+    # The call as bytes of HTTP/2, decoded as Latin-1.
+    words: str
+
+
+class LeaseRequest(TypedDict):
+    """`lease` extends the node's lease."""
+
+    # When the lease expires, by CLOCK_BOOTTIME.
+    until_ns: int
+
+
+class DnsRequest(TypedDict):
+    """`dns` asks for the UDP socket and the TCP socket of the node's DNS server."""
+
+    # The IP address to bind.
+    host: str
+
+
+class ListenRequest(TypedDict):
+    """`listen` asks for the listening socket of a node port."""
+
+    # The address to bind.
+    host: str
+    port: int
+
+
+class KeepListeningRequest(TypedDict):
+    """`keep_listening` closes the sockets of node ports that are no longer needed."""
+
+    # The host and the port of each socket that stays open.
+    places: Sequence[tuple[str, int]]
+
+
+class ListOptions(TypedDict):
+    """`list` asks for everything that a new agent takes over."""
+
+    # As in StartOptions. Unless it is "", the spawner begins to follow this agent's unmounts.
+    agent: str
+    # Whether to test if pods can have user namespaces, which takes a fork.
+    try_users: bool
+
+
+class RenewRequest(TypedDict):
+    """`renew` replaces the spawner's code. On success there is no reply, and the connection closes."""
+
+    # The command line of the new version, from `launcher.spawner_program`.
+    program: list[str]
+
+
+# -- replies and events --------------------------------------------------------------------------
+
+
+class Reply(TypedDict):
+    """What every reply has, beside the `id` of its request."""
+
+    # False only in an ErrorReply.
+    ok: bool
+    # File descriptors for the agent. On the wire a non-empty list is replaced by its length. The agent's
+    # client sets this key in every reply, to the descriptors as the agent has received them.
+    given: NotRequired[list[int]]
+
+
+class Failure(TypedDict):
+    """Why a request has failed. A forked child also reports its failure to the spawner in this form."""
+
+    # The step that has failed, such as "volumes" or "exec"; "prepare" for anything before the fork.
+    stage: str
+    # 0 if the error was no OSError.
+    errno: int
+    # The message for the user.
+    error: str
+
+
+class ErrorReply(Reply, Failure):
+    """The reply to any request that has failed."""
+
+
+class ProcessErrorReply(ErrorReply):
+    """The reply to `start` or `execute` when the forked process could not run its program.
+
+    The further keys serve an agent that has restarted since the request, and so does not know the `id`.
+    """
+
+    # The container's name, or "" for a command.
+    container: str
+    # The pod's uid.
+    pod: str
+    # When the process was forked, in nanoseconds since the epoch.
+    started_ns: int
+
+
+class UserOptions(TypedDict):
+    """The key that spawners up to version 0.5.0 leave out of StartReply and ContainerState."""
+
+    # The ids that the container has started with: the uid, the gid, then the supplementary groups.
+    user: Sequence[int]
+
+
+class StartReply(Reply, UserOptions):
+    """The reply to `start`."""
+
+    # The main process, as the spawner's PID namespace numbers it.
+    pid: int
+    # When the process was forked, in nanoseconds since the epoch.
+    started_ns: int
+
+
+class ExecuteSyncReply(Reply):
+    """The reply to ExecuteSyncRequest."""
+
+    # The exit code, or 128 plus the number of the signal that ended the command.
+    code: int
+    # Whether the command was killed because of `timeout_ms`.
+    timed_out: bool
+    # The first 10 KiB of stdout and stderr.
+    output: str
+
+
+class ExecuteStreamingReply(Reply):
+    """The reply to ExecuteStreamingRequest. `given` has [stdin,] stdout and stderr, or the terminal."""
+
+    # The name by which HangUpRequest and CommandEvent refer to the command.
+    command: str
+
+
+class StatsReplyOptions(TypedDict):
+    """The keys of StatsReply that an older spawner leaves out."""
+
+    # The directory of the node's cgroup, by controller. cgroup v2 has one, under "".
+    folders: Mapping[str, str]
+    # The spawner's own pid.
+    pid: int
+
+
+class StatsReply(Reply, StatsReplyOptions):
+    """The reply to `stats`."""
+
+    # [CPU milliseconds, bytes of memory, processes] by container, and with cgroups also by pod.
+    usage: dict[str, list[int]]
+
+
+class DeathNoticeReplyOptions(TypedDict):
+    """The key of DeathNoticeReply that a spawner of version 0.3.0 leaves out."""
+
+    # Whether the spawner will hold the call open.
+    stays: bool
+
+
+class DeathNoticeReply(Reply, DeathNoticeReplyOptions):
+    """The reply to `bequeath`."""
+
+
+class VersionReply(Reply):
+    """The reply to `version`."""
+
+    # The checksum of the spawner's source files.
+    build: str
+
+
+class ContainerStateOptions(UserOptions):
+    """The keys of ContainerState that an older spawner leaves out."""
+
+    # Whether an agent has sent the stop signal.
+    signalled: bool
+    # Whether a process of the container was killed for its use of memory.
+    oom_killed: bool
+
+
+class ContainerState(ContainerStateOptions):
+    """A container that runs, or whose exit is not yet in a checkpoint."""
+
+    # The container's name, and its pod's uid.
+    container: str
+    pod: str
+    # As in StartReply.
+    pid: int
+    started_ns: int
+    # Whether all of its processes have ended. Only then are the remaining keys final.
+    ended: bool
+    # The exit code, or 128 plus the signal's number.
+    code: int
+    # The signal that ended the main process, or 0.
+    signal: int
+    # When it ended, in nanoseconds since the epoch.
+    exited_ns: int
+
+
+class ListReplyOptions(TypedDict):
+    """The keys of ListReply that an older spawner leaves out."""
+
+    # Whether the spawner can hide the node's files from a pod under Pod Security.
+    confines: bool
+    # Whether the spawner understands the key `apparmor` of SecuritySettings.
+    apparmor: bool
+    # Whether the spawner understands the long form of MountRow.
+    propagates: bool
+    # Why pods cannot have user namespaces, or "" if they can.
+    why_no_users: str
+    # Why the node has no overlayfs, which makes root file systems read-only; "" if it has.
+    read_only: str
+    # Whether a container's image may consist of several layers.
+    stacks_layers: bool
+    # The version of cgroups, 1 or 2; 0 without cgroups.
+    groups: int
+    # Why cgroups or some of their controllers are missing, or "".
+    groups_missing: str
+    # Which of the controllers memory, cpu and pids are missing. None is the default, and is never sent.
+    groups_lacking: Sequence[str] | None
+    # When the node's lease expires, by CLOCK_BOOTTIME.
+    lease_ns: int
+
+
+class ListReply(Reply, ListReplyOptions):
+    """The reply to `list`. If `isolated`, `given` has the spawner's root directory and mount namespace."""
+
+    # Whether the spawner and its containers have namespaces.
+    isolated: bool
+    # The uids of the pods that have a sandbox.
+    pods: list[str]
+    # The checkpoints from `remember`, by pod.
+    records: dict[str, str]
+    # Every container that the spawner knows.
+    containers: list[ContainerState]
+
+
+class ExitEvent(ContainerState):
+    """A container has ended."""
+
+    event: Literal["exit"]
+
+
+class CommandEvent(TypedDict):
+    """An interactive command has ended."""
+
+    event: Literal["command"]
+    # The name from ExecuteStreamingReply.
+    command: str
+    # The exit code, or 128 plus the signal's number.
+    code: int
+
+
+class Header(TypedDict, total=False):
+    """The keys by which the agent routes a message from the spawner, before it knows the message's type."""
+
+    # Only in an event. The agent fills in "" for a reply.
+    event: Literal["exit", "command", ""]
+    # Only in a reply: the `id` of the request.
+    id: int | None
+    # How many file descriptors came with the frame. The spawner may send an empty list instead of 0.
+    given: int
+
+
+# -- requests as the spawner receives them -------------------------------------------------------
+
+
+class ReceivedClose(Envelope, PodRequest):
+    """`close` with its `id`, which the spawner keeps for a later reply."""
+
+
+class ReceivedStart(Envelope, StartRequest):
+    """`start` with its `id`, which the spawner keeps for a later reply."""
+
+
+class ExecuteOptions(TypedDict):
+    """The key of `execute` that has a default."""
+
+    # From ExecuteStreamingRequest, and None for the other form.
+    streams: StreamSettings | None
+
+
+class ReceivedExecute(Envelope, ExecuteRequest, ExecuteOptions):
+    """Either form of `execute` with its `id`, which the spawner keeps for a later reply."""
+
+    # From ExecuteSyncRequest. The other form does not have this key.
+    timeout_ms: NotRequired[int]

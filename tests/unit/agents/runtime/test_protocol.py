@@ -1,0 +1,28 @@
+"""The typed messages between the agent and its spawner."""
+
+import re
+import typing
+from pathlib import Path
+
+from orchestra_agent import runtime
+from orchestra_agent.runtime.spawner import config, defaults, protocol
+
+
+def test_keys_of_messages_are_read_by_subscript() -> None:
+    """mypy reports a misspelled key in a subscript, but accepts one in `.get()`."""
+    unchecked = re.compile(r"\b(?:request|config|security|reply|state|event|header)\.get\([^)]*\)")
+    sources = (path.read_text() for path in Path(runtime.__file__).parent.rglob("*.py"))
+    # If this key is misspelled, the result has the type `object`, and mypy refuses its next use.
+    assert [call for source in sources for call in unchecked.findall(source)] == ['reply.get("given", [])']
+
+
+def test_a_start_request_of_an_old_agent_gets_every_key() -> None:
+    security = {"user": 1, "group": 2, "capabilities": 3, "seccomp": "default"}
+    request = {
+        "op": "start", "id": 1, "container": "p/c/1", "pod": "p", "argv": ["true"], "env": {}, "log": "/log",
+        "log_bytes_max": 1, "log_files_max": 1, "security": security,
+    }  # fmt: skip
+    completed = defaults.container_config(defaults.completed_request(request, "start"))
+    assert completed.keys() == typing.get_type_hints(config.ProcessConfig).keys()
+    assert completed["security"].keys() == typing.get_type_hints(protocol.SecuritySettings).keys()
+    assert completed["security"].items() >= security.items()
