@@ -38,8 +38,8 @@ _IDLE_INTERVAL_SECONDS: Final = 0.1
 _LULL_INTERVAL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
 # A loop becomes idle once it has used less than _BUSY_SHARE of a core for _CALM_SECONDS. A short pause must
-# not
-# be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are measured as one.
+# not be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are measured as
+# one.
 _BUSY_SHARE: Final = 0.05
 _IDLE_AFTER_SECONDS: Final = 0.5
 # A code location is logged again only after this time, or if its iteration is twice as long as the logged
