@@ -972,6 +972,81 @@ MOVED = {
     "orchestra_agent.rootless.ids": "orchestra_agent.node.user_ids",
     "orchestra_agent.rootless.joining": "orchestra_agent.network.rootless.setup",
     "orchestra_agent.rootless.keeper": "orchestra_agent.network.rootless.namespace_holder",
+    "orchestra_agent.runtime.spawner.apparmor": "orchestra_agent.runtime.spawner.isolation.apparmor",
+    "orchestra_agent.runtime.spawner.capture": "orchestra_agent.runtime.spawner.containers.log_capture",
+    "orchestra_agent.runtime.spawner.cgroup_fork": (
+        "orchestra_agent.runtime.spawner.control_groups.cgroup_fork"
+    ),
+    "orchestra_agent.runtime.spawner.cgroup_view": (
+        "orchestra_agent.runtime.spawner.control_groups.cgroup_view"
+    ),
+    "orchestra_agent.runtime.spawner.cgroupfs": "orchestra_agent.runtime.spawner.control_groups.cgroupfs",
+    "orchestra_agent.runtime.spawner.cgroups": "orchestra_agent.runtime.spawner.control_groups.cgroups",
+    "orchestra_agent.runtime.spawner.child": "orchestra_agent.runtime.spawner.containers.child",
+    "orchestra_agent.runtime.spawner.code_pages": "orchestra_agent.runtime.spawner.linux.code_pages",
+    "orchestra_agent.runtime.spawner.confined_rootfs": (
+        "orchestra_agent.runtime.spawner.filesystem.confined_rootfs"
+    ),
+    "orchestra_agent.runtime.spawner.connection": "orchestra_agent.runtime.spawner.server.connection",
+    "orchestra_agent.runtime.spawner.daemon": "orchestra_agent.runtime.spawner.server.daemon",
+    "orchestra_agent.runtime.spawner.death_notice": "orchestra_agent.runtime.spawner.server.death_notice",
+    "orchestra_agent.runtime.spawner.descriptors": "orchestra_agent.runtime.spawner.linux.descriptors",
+    "orchestra_agent.runtime.spawner.device_rules": (
+        "orchestra_agent.runtime.spawner.control_groups.device_rules"
+    ),
+    "orchestra_agent.runtime.spawner.devices": "orchestra_agent.runtime.spawner.linux.devices",
+    "orchestra_agent.runtime.spawner.dns_sockets": "orchestra_agent.runtime.spawner.server.dns_sockets",
+    "orchestra_agent.runtime.spawner.forker": "orchestra_agent.runtime.spawner.containers.forker",
+    "orchestra_agent.runtime.spawner.id_ranges": "orchestra_agent.runtime.spawner.isolation.id_ranges",
+    "orchestra_agent.runtime.spawner.image_mounts": "orchestra_agent.runtime.spawner.filesystem.image_mounts",
+    "orchestra_agent.runtime.spawner.image_rootfs": "orchestra_agent.runtime.spawner.filesystem.image_rootfs",
+    "orchestra_agent.runtime.spawner.image_volumes": (
+        "orchestra_agent.runtime.spawner.filesystem.image_volumes"
+    ),
+    "orchestra_agent.runtime.spawner.lease": "orchestra_agent.runtime.spawner.server.lease",
+    "orchestra_agent.runtime.spawner.mapped_rootfs": (
+        "orchestra_agent.runtime.spawner.filesystem.idmapped_rootfs"
+    ),
+    "orchestra_agent.runtime.spawner.mapped_start": (
+        "orchestra_agent.runtime.spawner.containers.user_namespace_start"
+    ),
+    "orchestra_agent.runtime.spawner.memory_limits": "orchestra_agent.runtime.spawner.server.memory_limits",
+    "orchestra_agent.runtime.spawner.namespaces": "orchestra_agent.runtime.spawner.isolation.namespaces",
+    "orchestra_agent.runtime.spawner.node_port_sockets": (
+        "orchestra_agent.runtime.spawner.server.node_port_sockets"
+    ),
+    "orchestra_agent.runtime.spawner.node_rootfs": "orchestra_agent.runtime.spawner.filesystem.node_rootfs",
+    "orchestra_agent.runtime.spawner.overlay": "orchestra_agent.runtime.spawner.filesystem.overlay",
+    "orchestra_agent.runtime.spawner.pause": "orchestra_agent.runtime.spawner.isolation.pause",
+    "orchestra_agent.runtime.spawner.pid_namespaces": (
+        "orchestra_agent.runtime.spawner.containers.pid_namespaces"
+    ),
+    "orchestra_agent.runtime.spawner.pod_rootfs": "orchestra_agent.runtime.spawner.filesystem.pod_rootfs",
+    "orchestra_agent.runtime.spawner.poller": "orchestra_agent.runtime.spawner.server.poller",
+    "orchestra_agent.runtime.spawner.prefork": "orchestra_agent.runtime.spawner.containers.prefork",
+    "orchestra_agent.runtime.spawner.privilege": "orchestra_agent.runtime.spawner.isolation.privilege",
+    "orchestra_agent.runtime.spawner.process": "orchestra_agent.runtime.spawner.containers.process",
+    "orchestra_agent.runtime.spawner.process_tags": "orchestra_agent.runtime.spawner.linux.process_tags",
+    "orchestra_agent.runtime.spawner.reexec": "orchestra_agent.runtime.spawner.server.reexec",
+    "orchestra_agent.runtime.spawner.rootfs": "orchestra_agent.runtime.spawner.filesystem.rootfs",
+    "orchestra_agent.runtime.spawner.sandbox": "orchestra_agent.runtime.spawner.containers.sandbox",
+    "orchestra_agent.runtime.spawner.seccomp": "orchestra_agent.runtime.spawner.isolation.seccomp",
+    "orchestra_agent.runtime.spawner.stale_mounts": "orchestra_agent.runtime.spawner.server.stale_mounts",
+    "orchestra_agent.runtime.spawner.standby": "orchestra_agent.runtime.spawner.server.standby",
+    "orchestra_agent.runtime.spawner.stats": "orchestra_agent.runtime.spawner.server.stats",
+    "orchestra_agent.runtime.spawner.stdio": "orchestra_agent.runtime.spawner.containers.stdio",
+    "orchestra_agent.runtime.spawner.stop_signals": "orchestra_agent.runtime.spawner.server.stop_signals",
+    "orchestra_agent.runtime.spawner.supervisor": "orchestra_agent.runtime.spawner.server.supervisor",
+    "orchestra_agent.runtime.spawner.syscalls": "orchestra_agent.runtime.spawner.linux.syscalls",
+    "orchestra_agent.runtime.spawner.user_namespaces": (
+        "orchestra_agent.runtime.spawner.isolation.user_namespaces"
+    ),
+    "orchestra_agent.runtime.spawner.volume_mounts": (
+        "orchestra_agent.runtime.spawner.filesystem.volume_mounts"
+    ),
+    "orchestra_agent.runtime.spawner.volume_sources": (
+        "orchestra_agent.runtime.spawner.filesystem.volume_sources"
+    ),
     "orchestra_agent.services": "orchestra_agent.network.services",
     "orchestra_agent.services.balancer": "orchestra_agent.network.userspace_proxy.balancer",
     "orchestra_agent.services.connection": "orchestra_agent.network.userspace_proxy.connection",

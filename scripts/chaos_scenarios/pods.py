@@ -13,7 +13,7 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.network import Network
 

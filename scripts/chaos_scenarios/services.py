@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.client import Client
 from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import SERVICE
-from orchestra_agent.runtime.spawner.process_tags import program_of
+from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.pods import retry
 from scripts.chaos_scenarios.trial import Scenario, Trial

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 from scripts.programs import ROOT
 
 _OWN_FOLDERS = (Path("/tmp"), Path("/var/lib"), Path("/var/log"), Path("/mnt"))

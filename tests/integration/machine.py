@@ -10,7 +10,7 @@ from typing import Any
 
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, RuntimeLost, SandboxSpec, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.waiting import until, until_blocking
 
 PATH = {"PATH": os.environ["PATH"]}

@@ -14,7 +14,9 @@ import pytest
 from orchestra_agent.pod_model.spec.security import DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import defaults, privilege, syscalls
+from orchestra_agent.runtime.spawner import defaults
+from orchestra_agent.runtime.spawner.isolation import privilege
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.integration.machine import PATH, Machine
 from tests.needs import needs_root
 

@@ -17,9 +17,10 @@ import pytest
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import defaults, process_tags
-from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
-from orchestra_agent.runtime.spawner.forker import Forker
+from orchestra_agent.runtime.spawner import defaults
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node_group
+from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.integration.machine import PATH, SLEEP, Machine, groups_named
 from tests.needs import needs_root
 from tests.waiting import until

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.runtime.spawner.node_port_sockets import HOLD_S
+from orchestra_agent.runtime.spawner.server.node_port_sockets import HOLD_S
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import Asking, NetnsCluster, until
 from tests.needs import needs_pod_network

@@ -11,7 +11,8 @@ import pytest
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import locked
 from orchestra_agent.runtime.launcher import SpawnerFiles
-from orchestra_agent.runtime.spawner import cgroups, process_tags
+from orchestra_agent.runtime.spawner.control_groups import cgroups
+from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import open_files
 from tests.integration.test_agent import ISOLATIONS, deleted, is_running, pod, running, said, seen, settings

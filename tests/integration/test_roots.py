@@ -16,11 +16,11 @@ AS_NOBODY = (sys.executable, str(Path(__file__).parent / "network/as_nobody.py")
 # Starts a container as the spawner does, but can do without an overlayfs that the kernel has.
 PROGRAM = """
 import os, sys
-from orchestra_agent.runtime.spawner import child
+from orchestra_agent.runtime.spawner.containers import child
 from orchestra_agent.runtime.spawner import defaults
-from orchestra_agent.runtime.spawner import namespaces
-from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
-from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.isolation import namespaces
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 
 base, overlay, directory, script = sys.argv[1:]
 here = os.getcwd()

@@ -22,8 +22,9 @@ from orchestra_agent.runtime.contract import (
 )
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import defaults, process_tags
-from orchestra_agent.runtime.spawner.forker import Forker
+from orchestra_agent.runtime.spawner import defaults
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files
 from tests.needs import needs_root
 from tests.waiting import until

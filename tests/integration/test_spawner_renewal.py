@@ -13,7 +13,7 @@ from orchestra_agent.runtime import launcher
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, RuntimeFailure, SandboxSpec
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.integration.machine import exists, open_files
 from tests.waiting import until, until_read
 

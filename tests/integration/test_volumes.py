@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from orchestra.pb import core
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import (
     ISOLATIONS,

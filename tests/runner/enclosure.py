@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 _NAMED_NETWORKS = "/run/netns"
 

@@ -15,7 +15,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.node.data_dir import NETWORK_FILE, locked
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.launcher import SpawnerFiles
-from orchestra_agent.runtime.spawner import mountinfo, process_tags, syscalls
+from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.directory import remove_others
 

@@ -34,7 +34,7 @@ from orchestra_agent.network.addressing.layout import (
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.ruleset import table_removal_commands
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 log = get_logger("agent.network")
 

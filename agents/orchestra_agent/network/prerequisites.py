@@ -13,7 +13,7 @@ from orchestra_agent.network.addressing.layout import GATEWAY_DEVICE_PREFIX, Net
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node import user_ids
-from orchestra_agent.runtime.spawner.syscalls import is_host_root
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 # Routes with shorter prefixes count as default routes, which VPNs split in halves.
 _NETWORK_BITS_MIN: Final = 8

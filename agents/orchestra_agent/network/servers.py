@@ -23,7 +23,7 @@ from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, d
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import dns_sockets
+from orchestra_agent.runtime.spawner.server import dns_sockets
 
 if TYPE_CHECKING:
     from orchestra_agent.network.dns.server import DnsServer

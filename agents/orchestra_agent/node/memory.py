@@ -6,7 +6,7 @@ import ctypes
 import gc
 
 from orchestra.aio.memory import collect_all, release_memory, share_one_heap
-from orchestra_agent.runtime.spawner.code_pages import release_code_pages
+from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
 _M_TRIM_THRESHOLD = -1

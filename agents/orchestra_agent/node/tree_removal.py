@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from orchestra_agent.runtime.spawner import mountinfo
+from orchestra_agent.runtime.spawner.linux import mountinfo
 
 
 def mounts_below(folder: Path) -> list[str]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from orchestra.base.system.rootless import program
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor")

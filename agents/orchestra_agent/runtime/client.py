@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime.connection import FRAME_MAX, SpawnerConnection
 from orchestra_agent.runtime.contract import Command, Exit, RuntimeFailure, RuntimeLost
-from orchestra_agent.runtime.spawner import syscalls
-from orchestra_agent.runtime.spawner.descriptors import close_all
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol

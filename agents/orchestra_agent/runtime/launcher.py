@@ -20,7 +20,7 @@ import orchestra
 from orchestra.base.records import dataclass
 from orchestra_agent.runtime import spawner
 from orchestra_agent.runtime.contract import RuntimeFailure
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The spawner's `python -c` program. Its first argument is the directory that contains `orchestra_agent`.
 _BOOTSTRAP = (
@@ -149,7 +149,7 @@ def clear_leftovers(data_dir: Path) -> int:
     if not files.tag.exists() and not files.tag_copy.exists():
         return 0
     # Imported late, because the agent needs this large part of the spawner only here.
-    from orchestra_agent.runtime.spawner import cgroups
+    from orchestra_agent.runtime.spawner.control_groups import cgroups
 
     node_tag = files.node_tag()
     killed: set[int] = set()

@@ -49,8 +49,8 @@ from orchestra_agent.runtime.contract import (
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.listening_sockets import OwnSockets
-from orchestra_agent.runtime.spawner.descriptors import close_all
-from orchestra_agent.runtime.spawner.syscalls import is_host_root
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol

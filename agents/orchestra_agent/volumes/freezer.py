@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra_agent.runtime.spawner import cgroupfs
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
 _V1: Final = "freezer.state"

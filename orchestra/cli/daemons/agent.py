@@ -59,7 +59,7 @@ def process(session: Session) -> int:
         session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra_agent.main import run_agent
-    from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
+    from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
     tag_as_relay(True)
     if os.geteuid():

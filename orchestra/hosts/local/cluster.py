@@ -342,7 +342,7 @@ class LocalCluster:
     def _processes_of(self, member: LocalProcess) -> list[int]:
         """A process and its descendants. An ordinary user's spawner is no child of its agent."""
         from orchestra_agent.runtime.launcher import SpawnerFiles
-        from orchestra_agent.runtime.spawner.process_tags import spawners
+        from orchestra_agent.runtime.spawner.linux.process_tags import spawners
 
         roots = [member.pid] if member.pid else []
         files = SpawnerFiles(self.data_dir / member.name)

@@ -7,8 +7,8 @@ import os
 import stat
 import sys
 
-from orchestra_agent.runtime.spawner import syscalls
-from orchestra_agent.runtime.spawner.syscalls import MS_BIND, MS_RDONLY, MS_REMOUNT
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.syscalls import MS_BIND, MS_RDONLY, MS_REMOUNT
 
 DEVICES = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
 LINKS = {"ptmx": "pts/ptmx", "fd": "/proc/self/fd", "stdin": "fd/0", "stdout": "fd/1", "stderr": "fd/2"}

@@ -20,7 +20,7 @@ from signal import SIGKILL, pidfd_send_signal
 from typing import Self
 
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.runtime.spawner import cgroupfs
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
 from tests.runner import cpu_time

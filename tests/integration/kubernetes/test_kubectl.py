@@ -20,7 +20,7 @@ import pytest
 import pytest_asyncio
 
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.images import busybox, layer, registry
 from tests.integration.clusters import cluster_of
 from tests.integration.kubernetes.containers import allowed, surroundings

@@ -11,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 NOBODY = 65534
 FIRST_ID, IDS = 200_000, 65_536

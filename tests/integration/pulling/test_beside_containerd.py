@@ -11,8 +11,8 @@ import pytest
 
 from orchestra.images.oci.digests import digest_of
 from orchestra_agent.images.contract import ImageFailure
-from orchestra_agent.runtime.spawner import syscalls
-from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
+from orchestra_agent.runtime.spawner.filesystem.overlay import make_upper, mount_overlay
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.integration.pulling.layer_shapes import BASE, IMAGES, REFUSED
 from tests.needs import needs, needs_root
 from tests.unit.agents.images.archives import archive, entry

@@ -17,7 +17,7 @@ from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.masters.identity.files import IdentityFiles, State
 from orchestra_agent.masters.identity.join_messages import JoinOrder, Outcome
-from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
+from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
 _JOIN = f"/{pb.DESCRIPTOR.services_by_name['Identity'].full_name}/Join"
 _SECONDS = (3.0, 15.0)

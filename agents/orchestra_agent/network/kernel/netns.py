@@ -13,7 +13,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 # Source: netdevice(7).
 _SIOCSIFFLAGS = 0x8914

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from orchestra.base.records import dataclass
-from orchestra_agent.runtime.spawner.process_tags import program_of
+from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 
 # File in /proc/net, protocol, and the state of a listening socket in it.
 _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("udp6", "UDP", "07"))

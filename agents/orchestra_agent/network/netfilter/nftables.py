@@ -21,7 +21,7 @@ from orchestra.linux.netlink import (
 )
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.
 NOTIFICATION_GROUP: Final = 1 << 6

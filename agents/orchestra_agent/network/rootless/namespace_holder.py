@@ -16,7 +16,7 @@ from typing import Final
 
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.network.rootless import uplink
-from orchestra_agent.runtime.spawner import process_tags, syscalls
+from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
 _RESTART_S: Final = 1.0
 

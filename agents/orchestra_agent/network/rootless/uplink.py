@@ -22,7 +22,7 @@ from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import VXLAN_PORT
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 _DEVICE: Final = "tap0"
 # Link-local addresses, so that they hide no network that pods may need.

@@ -14,7 +14,8 @@ from orchestra.base.system import rootless
 from orchestra_agent.images.layout import Layout
 from orchestra_agent.node.user_ids import own
 from orchestra_agent.runtime.launcher import SpawnerFiles
-from orchestra_agent.runtime.spawner import namespaces, process_tags, syscalls
+from orchestra_agent.runtime.spawner.isolation import namespaces
+from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
 _MAPS: Final = ("uid_map", "gid_map")
 

@@ -18,7 +18,7 @@ from orchestra_agent.pod_model.spec.resources import limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import Attachment
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure, RuntimeLost, SandboxSpec
-from orchestra_agent.runtime.spawner import id_ranges
+from orchestra_agent.runtime.spawner.isolation import id_ranges
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 

@@ -13,7 +13,7 @@ import os
 import signal
 import sys
 
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The shell waits for end of file on a pipe that only the spawner has open, and then starts Python to run
 # `sweep`. Waiting in Python would take 4 MB.

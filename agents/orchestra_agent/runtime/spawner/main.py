@@ -11,11 +11,14 @@ import gc
 import os
 import signal
 
-from orchestra_agent.runtime.spawner import namespaces, own_program, reexec, state, syscalls
-from orchestra_agent.runtime.spawner.daemon import STATE_CLASSES, Spawner
-from orchestra_agent.runtime.spawner.descriptors import open_descriptors
-from orchestra_agent.runtime.spawner.forker import Forker
-from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner import own_program, state
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.isolation import namespaces
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
+from orchestra_agent.runtime.spawner.server import reexec
+from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES, Spawner
 
 # When memory runs out, the kernel should first kill everything that can be restarted.
 _OOM_SCORE = "-999"

@@ -11,7 +11,8 @@ import functools
 import os
 import sys
 
-from orchestra_agent.runtime.spawner import namespaces, syscalls
+from orchestra_agent.runtime.spawner.isolation import namespaces
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 
 @functools.cache

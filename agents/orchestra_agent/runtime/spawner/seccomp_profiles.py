@@ -15,7 +15,7 @@ import ctypes
 import json
 import os
 
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra_agent.pod_model.lifecycle.states import Phase
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import Runtime
-from orchestra_agent.runtime.spawner.cgroupfs import read_field
+from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
 
 _RUNS: Final = (Phase.RUNNING, Phase.HOOKED, Phase.QUEUED, Phase.STOPPING)

@@ -20,7 +20,7 @@ from orchestra_agent.pod_model.spec.resources import container_limits, limits_of
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure, Usage
-from orchestra_agent.runtime.spawner.cgroupfs import read, read_number
+from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read, read_number
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.disk_use import disk_use
 

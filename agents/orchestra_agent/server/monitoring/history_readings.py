@@ -10,7 +10,7 @@ from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
-from orchestra_agent.runtime.spawner.cgroupfs import read
+from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
 from orchestra_agent.server.monitoring.counters import INTERFACES, interfaces
 from orchestra_agent.server.monitoring.rates import Reading, rates
 

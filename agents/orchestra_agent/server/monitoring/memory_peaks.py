@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from orchestra.pb.metrics_v1_pb2 import PodUsage
-from orchestra_agent.runtime.spawner.cgroupfs import read_number
+from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_number
 
 
 def add_peaks(pods: Iterable[PodUsage], folders: Mapping[str, str]) -> None:

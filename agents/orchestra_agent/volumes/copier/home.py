@@ -24,7 +24,7 @@ from orchestra.base.system.disk_space import Room
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
-from orchestra_agent.runtime.spawner import mountinfo
+from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
 
 _FOLDER: Final = re.compile(rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*")

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 from orchestra_agent.volumes import freezer
 
 # The longest pause.

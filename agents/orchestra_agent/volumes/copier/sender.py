@@ -12,7 +12,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import mebibytes
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.trees_v1_pb2 import Block, Entry
-from orchestra_agent.runtime.spawner import mountinfo
+from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.tree import HASH, Found

@@ -10,7 +10,7 @@ from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
-from orchestra_agent.runtime.spawner import mountinfo
+from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
 
 log = get_logger("agent.volumes")

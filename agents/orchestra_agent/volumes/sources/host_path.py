@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb import core
-from orchestra_agent.runtime.spawner import mountinfo
-from orchestra_agent.runtime.spawner.syscalls import is_host_root
+from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.failures import VolumeFailure
 
 # For each type of hostPath, the check of its file mode and the words for an error.

@@ -8,7 +8,7 @@ import grpc.aio
 import pytest
 
 from orchestra_agent.masters.session.death_notice import encode_call
-from orchestra_agent.runtime.spawner.death_notice import DeathNotice
+from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
 from tests.waiting import DEADLINE_SECONDS
 
 HOST = "127.0.0.1"

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable
 
 from orchestra_agent.node.address import LOOPBACK, NodeAddress, is_assigned, source_address
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.needs import needs, needs_root
 from tests.waiting import DEADLINE_SECONDS
 

@@ -6,7 +6,7 @@ import sys
 # In a new process, because the memory of this one depends on earlier tests.
 _SCRIPT = """
 import hashlib, json, re, ssl
-from orchestra_agent.runtime.spawner.code_pages import release_code_pages
+from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
 def file_kb():
     return int(re.search(r"RssFile:\\s+(\\d+)", open("/proc/self/status").read())[1])

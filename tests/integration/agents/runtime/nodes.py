@@ -9,7 +9,8 @@ import pytest
 
 from orchestra_agent.runtime import local
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import cgroupfs, syscalls
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.integration.machine import Machine
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import Limits, Root, Security, VolumeMount
-from orchestra_agent.runtime.spawner import cgroupfs
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from tests.images import Link, busybox, layer
 from tests.integration.agents.runtime.nodes import node_with_version_2
 from tests.integration.machine import SLEEP, Machine, groups_named

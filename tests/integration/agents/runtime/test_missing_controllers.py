@@ -11,7 +11,7 @@ import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
 from orchestra_agent.runtime.contract import Limits, Root, RuntimeFailure, Security, VolumeMount
-from orchestra_agent.runtime.spawner import cgroupfs, device_rules
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs, device_rules
 from tests.images import busybox
 from tests.integration.agents.runtime.nodes import node_without
 from tests.integration.machine import SLEEP, Machine

@@ -5,7 +5,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from orchestra_agent.node.tree_removal import mounts_below
-from orchestra_agent.runtime.spawner import cgroupfs, syscalls
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.needs import needs_root
 
 pytestmark = needs_root

@@ -4,7 +4,7 @@ import os
 import signal
 from pathlib import Path
 
-from orchestra_agent.runtime.spawner import pause
+from orchestra_agent.runtime.spawner.isolation import pause
 from tests.waiting import until_blocking
 
 

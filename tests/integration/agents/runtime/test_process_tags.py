@@ -4,7 +4,7 @@ import resource
 import signal
 import subprocess
 
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 
 def test_only_tagged_processes_are_found_and_killed() -> None:

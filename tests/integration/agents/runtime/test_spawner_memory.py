@@ -13,5 +13,5 @@ def test_large_modules_are_not_imported() -> None:
     root = Path(launcher.__file__).parents[2]
     words = [sys.executable, "-I", "-S", "-c", _IMPORTS, str(root)]
     loaded = subprocess.run(words, check=True, capture_output=True, text=True, timeout=60).stdout.split()
-    assert "orchestra_agent.runtime.spawner.prefork" in loaded
+    assert "orchestra_agent.runtime.spawner.containers.prefork" in loaded
     assert not {"typing", "dataclasses", "asyncio", "logging", "subprocess", "pathlib"} & set(loaded)

@@ -11,7 +11,7 @@ from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, IMAGE_CAPA
 from orchestra_agent.pods.containers.node_programs import shown_paths
 from orchestra_agent.runtime.contract import Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner.id_ranges import FIRST, SIZE
+from orchestra_agent.runtime.spawner.isolation.id_ranges import FIRST, SIZE
 from tests.images import busybox, layer
 from tests.integration.machine import SLEEP, Machine, exists, open_files
 from tests.integration.test_spawner_renewal import newer_version

@@ -13,7 +13,7 @@ import pytest
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.contract import Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.sources.contents import File

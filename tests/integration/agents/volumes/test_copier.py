@@ -19,8 +19,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.trees_v1_pb2 import Block, Entry
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.runtime.spawner import cgroupfs, process_tags, syscalls
-from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node_group
+from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.volumes import freezer
 from orchestra_agent.volumes.copier import sender, tree
 from orchestra_agent.volumes.copier.frames import Frames

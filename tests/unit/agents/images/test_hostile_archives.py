@@ -16,7 +16,7 @@ from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.unpacking import unpack
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.runtime.spawner import image_rootfs
+from orchestra_agent.runtime.spawner.filesystem import image_rootfs
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, sparse, symlink, unpacked
 
 ESCAPES = {

@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.runtime.spawner.capture import RotatingLogFile
+from orchestra_agent.runtime.spawner.containers.log_capture import RotatingLogFile
 
 
 def test_lost_bytes_are_reported_once_the_disk_has_room(tmp_path: Path) -> None:

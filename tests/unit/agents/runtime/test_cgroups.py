@@ -4,8 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.runtime.spawner.cgroupfs import preferred_versions
-from orchestra_agent.runtime.spawner.cgroups import Cgroups, clear, group_of, node_group, shares_of, weight_of
+from orchestra_agent.runtime.spawner.control_groups.cgroupfs import preferred_versions
+from orchestra_agent.runtime.spawner.control_groups.cgroups import (
+    Cgroups,
+    clear,
+    group_of,
+    node_group,
+    shares_of,
+    weight_of,
+)
 
 TAG = 0xABC
 NODE = node_group(TAG)

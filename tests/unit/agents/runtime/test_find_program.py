@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.runtime.spawner.child import exec_program, find_program
+from orchestra_agent.runtime.spawner.containers.child import exec_program, find_program
 
 
 def program(folder: Path, mode: int = 0o755) -> Path:

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra_agent.runtime.spawner.id_ranges import COUNT, FIRST, SIZE, taken_ranges
+from orchestra_agent.runtime.spawner.isolation.id_ranges import COUNT, FIRST, SIZE, taken_ranges
 
 NEAR = st.integers(FIRST - 2 * SIZE, FIRST + 6 * SIZE)
 

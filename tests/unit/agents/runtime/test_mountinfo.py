@@ -6,7 +6,8 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra_agent.runtime.spawner import cgroupfs, mountinfo
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.linux import mountinfo
 
 PIECES = [b" ", b"\t", b"\n", b"\r", b"\x0b", b"\\", b"040", b"-", b" - ", b"#", b"\xff", "é\u2028".encode()]
 NAMES = st.lists(st.sampled_from(PIECES) | st.binary(max_size=2), max_size=5).map(

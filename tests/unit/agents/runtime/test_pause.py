@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from orchestra_agent.runtime.spawner import pause
+from orchestra_agent.runtime.spawner.isolation import pause
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 NODES = st.integers(1, (1 << 40) - 1)
 COUNTERS = st.integers(0, (1 << process_tags.COUNTER_BITS) - 1)

@@ -5,7 +5,7 @@ import struct
 import pytest
 
 from orchestra_agent.pod_model.spec.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
-from orchestra_agent.runtime.spawner.seccomp import default_filter
+from orchestra_agent.runtime.spawner.isolation.seccomp import default_filter
 
 ALLOWED, REFUSED, MISSING = 0x7FFF0000, 0x50001, 0x50026
 X86_64, I386, AARCH64, ARM = 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028

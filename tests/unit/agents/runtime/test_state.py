@@ -7,11 +7,11 @@ from typing import Any, Self
 
 import pytest
 
-from orchestra_agent.runtime.spawner.daemon import STATE_CLASSES
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
+from orchestra_agent.runtime.spawner.containers.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.defaults import blank_config
-from orchestra_agent.runtime.spawner.forker import Forker
-from orchestra_agent.runtime.spawner.process import SpawnedProcess
-from orchestra_agent.runtime.spawner.sandbox import Sandbox
+from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES
 from orchestra_agent.runtime.spawner.state import Serializable, pack, unpack
 
 RELEASED = Path(__file__).parents[3] / "testdata" / "released"

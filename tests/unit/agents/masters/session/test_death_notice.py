@@ -1,6 +1,6 @@
 """When a spawner sends its agent's death notice, and how it reads the frames of the answer."""
 
-from orchestra_agent.runtime.spawner.death_notice import DeathNotice, read_frames
+from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice, read_frames
 
 
 def test_nothing_is_sent_without_a_call_or_when_an_agent_is_back() -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
 from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log, read_positioned
-from orchestra_agent.runtime.spawner.capture import Capture, RotatingLogFile, stamp
+from orchestra_agent.runtime.spawner.containers.log_capture import Capture, RotatingLogFile, stamp
 
 STAMP = "2026-01-02T03:04:05.{:09d}Z"
 

@@ -1,0 +1,270 @@
+"""What a container's process does between fork and exec, like `runc init`.
+
+It enters the pod's namespaces, builds the root file system, joins its cgroups, drops privileges and executes
+the program. Commands in a running container take the same path, but enter its root instead of building one.
+The parent is the spawner, which has one thread, so Python may run in its forked child.
+"""
+
+from __future__ import annotations
+
+import _signal  # type: ignore[import-not-found]
+import contextlib
+import errno
+import json
+import os
+import resource
+import signal
+import sys
+from collections.abc import Callable, Mapping, Sequence
+
+from orchestra_agent.runtime.spawner.containers import stdio as streams
+from orchestra_agent.runtime.spawner.control_groups import cgroups
+from orchestra_agent.runtime.spawner.defaults import security_of
+from orchestra_agent.runtime.spawner.filesystem import idmapped_rootfs, rootfs
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.filesystem.volume_mounts import make_working_directory
+from orchestra_agent.runtime.spawner.isolation import apparmor, privilege
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
+from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import close_others
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+    from orchestra_agent.runtime.spawner.protocol import Failure
+
+EXIT_NOT_STARTED = 127
+# Signals that Python ignores or the spawner handles.
+_HANDLED = tuple(
+    int(number)
+    for number in (
+        signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGTERM, signal.SIGHUP
+    )
+)  # fmt: skip
+
+
+def _reset_signals() -> None:
+    # The wrappers in `signal` convert each result to an Enum member, which takes a tenth of a container's
+    # start.
+    _signal.set_wakeup_fd(-1)
+    for number in _HANDLED:
+        _signal.signal(number, _signal.SIG_DFL)
+    _signal.pthread_sigmask(_signal.SIG_SETMASK, ())
+
+
+def _use_own_null(*, as_pipe: bool) -> None:
+    """Replaces the node's /dev/null as stdin, whose mode root could change through /proc/self/fd.
+
+    Stdin becomes the container's own /dev/null. With `as_pipe`, or if that is unusable, it becomes an empty
+    pipe, as containerd's commands have.
+    """
+    try:
+        fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
+        # The container may have replaced its /dev/null by any other file.
+        is_null = not as_pipe and os.fstat(fd).st_rdev == os.fstat(0).st_rdev
+        os.close(fd)
+        fd = os.open("/dev/null", os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
+    except OSError:
+        fd = -1
+    if fd < 0:
+        fd, write = os.pipe()
+        os.close(write)
+    os.set_blocking(fd, True)
+    os.dup2(fd, 0)
+    os.close(fd)
+
+
+def _raise_open_files_limit() -> None:
+    # The shell that started the agent may have lowered the soft limit.
+    with contextlib.suppress(ValueError, OSError):
+        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
+    """Changes the working directory. With `may_be_denied`, returns False on EACCES. Raises: OSError."""
+    try:
+        os.chdir(directory)
+        # Fails for a directory outside of the root, such as /proc/1/cwd.
+        os.getcwd()
+    except OSError as error:
+        if may_be_denied and error.errno == errno.EACCES:
+            return False
+        raise OSError(error.errno, f"{directory}: {error.strerror}") from None
+    return True
+
+
+def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
+    """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
+
+    `node` is None for a process that builds no root file system. Only the keys `base` and `security` are
+    read. Raises: OSError.
+    """
+    _reset_signals()
+    os.setsid()
+    # Mount points must get the mode 755, because the container's user has to traverse them.
+    os.umask(0o022)
+    syscalls.set_parent_death_signal(signal.SIGKILL)
+    if node is not None:
+        rootfs.stage(node, config)
+
+
+def run(
+    config: ProcessConfig,
+    *,
+    tag: int,
+    namespaces: Sequence[tuple[int, int]],
+    node: NodeRootfs | None,
+    pod: PodRootfs | None,
+    mount_namespace: int,
+    stdio: tuple[int, int, int],
+    status_fd: int,
+    begin: Callable[[NodeRootfs | None, ProcessConfig], None] = begin,
+    users: UserNamespace | None = None,
+) -> None:
+    """Becomes the container's program, and never returns. A failure is written to `status_fd` as JSON."""
+    # tag: identifies the container's processes (see `process_tags`).
+    # namespaces: (file descriptor, CLONE_NEW* flag) of each of the pod's namespaces.
+    # node, pod: their parts of the root file system. Both are None if the node uses no namespaces.
+    # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
+    # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
+    # begin: takes the first steps. A preforked process, which has taken them already, passes its own.
+    # users: the pod's user namespace, if it has one and this process is not in it yet.
+    stage = "prepare"
+    try:
+        security = security_of(config)
+        # Not None if this process builds a root file system.
+        new_root_base = node if mount_namespace < 0 and pod is not None else None
+        begin(new_root_base, config)
+        process_tags.set_tag(tag)
+        streams.use(*stdio)
+        if security["apparmor"]:
+            stage = "appArmorProfile"
+            apparmor.confine_next_program(security["apparmor"])
+        stage = "namespaces"
+        for fd, kind in namespaces:
+            syscalls.setns(fd, kind)
+        if new_root_base is not None and pod is not None:
+            stage = "volumes"
+            if users is None:
+                volumes = rootfs.build(new_root_base, pod, config)
+            else:
+                volumes = idmapped_rootfs.build(users, new_root_base, pod, config)
+        # This must precede the change of root, because the container sees /sys/fs/cgroup read-only.
+        cgroups.join(config["cgroup_files"], config["oom_score"])
+        if new_root_base is not None:
+            rootfs.mount_cgroups(new_root_base, config)
+        elif config["cgroup_namespace_fd"] >= 0:
+            syscalls.setns(config["cgroup_namespace_fd"], syscalls.CLONE_NEWCGROUP)
+        # Disables imports: after the change of root, an import would run a container's file with all
+        # privileges.
+        sys.meta_path.clear()
+        if mount_namespace >= 0:
+            # This also sets the root to the container's `/`, even if its program has called chroot since.
+            syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
+        elif new_root_base is not None:
+            rootfs.enter(new_root_base, volumes)
+        if config["own_terminal"]:
+            stage = "terminal"
+            streams.use_own_terminal()
+        # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
+        close_others(status_fd, *(users.descriptors(config) if users else ()))
+        of_image = security["of_image"]
+        if pod is not None and stdio[0] < 0:
+            _use_own_null(as_pipe=of_image and mount_namespace >= 0)
+        stage = "user"
+        privilege.use_image_user(security)
+        if users is not None:
+            users.check_ids(security)
+        stage = "working directory"
+        directory = config["cwd"] or "/"
+        if new_root_base is not None:
+            owner = users.node_ids(security) if users else (security["user"], security["group"])
+            make_working_directory(directory, *owner)
+            rootfs.make_read_only(new_root_base, config)
+        if users is not None:
+            stage = "user namespace"
+            users.enter(config, has_made_root=new_root_base is not None)
+            stage = "working directory"
+        # On NFS, root may be denied a directory that the container's user can enter.
+        is_entered = _enter_directory(directory, may_be_denied=True)
+        _raise_open_files_limit()
+        if config["security"]:
+            stage = "security context"
+            privilege.restrict(security, config["seccomp_filter"])
+            # A change of user clears this setting: see prctl(2).
+            syscalls.set_parent_death_signal(signal.SIGKILL)
+        if not is_entered:
+            stage = "working directory"
+            _enter_directory(directory, may_be_denied=False)
+        stage = "exec"
+        argv = config["argv"]
+        environment = config["env"]
+        # Like runc, this also replaces an empty HOME in the container of an image.
+        if "HOME" not in environment or (of_image and not environment["HOME"]):
+            environment["HOME"] = privilege.home_of(os.geteuid())
+        if mount_namespace < 0:
+            _report_user(status_fd)
+        exec_program(argv, environment)
+    except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent
+        number = error.errno if isinstance(error, OSError) else 0
+        text = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
+        failure: Failure = {"stage": stage, "errno": number or 0, "error": text}
+        with contextlib.suppress(OSError):
+            os.write(status_fd, json.dumps(failure).encode())
+    finally:
+        os._exit(EXIT_NOT_STARTED)
+
+
+def _report_user(status_fd: int) -> None:
+    """Sends the spawner the ids that the container sees, in a line `user UID GID GROUP...`."""
+    # A seccomp profile may deny these calls. The container then runs without a user in its status.
+    with contextlib.suppress(OSError):
+        group = os.getegid()
+        ids = (os.geteuid(), group, *sorted(set(os.getgroups()) - {group}))
+        os.write(status_fd, f"user {' '.join(map(str, ids))}\n".encode())
+
+
+def exec_program(argv: list[str], environment: Mapping[str, str]) -> None:
+    """Executes the program. Raises: OSError, with ELIBACC if the program exists but not its interpreter."""
+    program = find_program(argv[0], environment)
+    try:
+        os.execve(program, argv, environment)
+    except FileNotFoundError:
+        if os.path.exists(program):
+            raise OSError(errno.ELIBACC, os.strerror(errno.ELIBACC)) from None
+        raise
+
+
+def find_program(name: str, environment: Mapping[str, str]) -> str:
+    """Returns the first executable file of this name in $PATH, or the name itself if it has a slash.
+
+    execvp(3) would report EACCES when a directory of $PATH cannot be searched, even if the program is
+    missing.
+    Raises: FileNotFoundError.
+    """
+    if "/" in name:
+        return name
+    for folder in environment.get("PATH", os.defpath).split(":"):
+        path = os.path.join(folder or ".", name)
+        if os.path.isfile(path) and os.access(path, os.X_OK):
+            return path
+    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+
+
+def run_pause(program: str = "") -> None:
+    """Becomes the pause program at this path (see `pause`), or `sleep` if the path is ""."""
+    try:
+        _reset_signals()
+        os.setsid()
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+        syscalls.set_parent_death_signal(signal.SIGKILL)
+        null = os.open("/dev/null", os.O_RDWR)
+        for fd in (0, 1, 2):
+            os.dup2(null, fd)
+        if program:
+            os.execve(program, ["orchestra-pause"], {})
+        os.execvpe("sleep", ["orchestra-pause", "2147483647"], {"PATH": os.defpath})
+    finally:
+        os._exit(EXIT_NOT_STARTED)

@@ -1,0 +1,136 @@
+"""Creates containers' PID namespaces, and lets the spawner (their parent process) fork into them.
+
+PID 1 of such a namespace is an image's program, or else a pause process (see `pause`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+from collections.abc import Iterator
+
+from orchestra_agent.runtime.spawner.containers import child
+from orchestra_agent.runtime.spawner.isolation import pause
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, fork_pid_1
+from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
+from orchestra_agent.runtime.spawner.state import Serializable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Self
+
+
+@contextlib.contextmanager
+def _restoring_network_namespace() -> Iterator[None]:
+    own = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        yield
+    finally:
+        syscalls.setns(own, syscalls.CLONE_NEWNET)
+        os.close(own)
+
+
+class PidNamespaces(Serializable):
+    """Creates PID namespaces with pause processes, and forks into them."""
+
+    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
+    STATE_NAME = "Pids"
+
+    def __init__(self, program: str) -> None:
+        # The path of the pause program, or "" if there is none for this machine.
+        self.program = program
+        # A file descriptor of the spawner's own PID namespace, to return to.
+        self.own = -1
+        # The pid of a pause process for the next container, or 0. Starting one takes time, keeping it 12 kB.
+        self.spare = 0
+        # A descriptor of an empty network namespace for pause processes, or -1. Without it, a container could
+        # see the node's network in /proc/1/net.
+        self.no_network = -1
+
+    @classmethod
+    def empty(cls) -> Self:
+        return cls("")
+
+    def open(self) -> Self:
+        """Opens the spawner's own namespace."""
+        self.own = os.open("/proc/self/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+        return self
+
+    def hide_network(self) -> None:
+        """Creates the empty network namespace for pause processes, if the spawner is root on the host."""
+        if self.no_network < 0 and syscalls.is_host_root():
+            # A kernel without network namespaces has nothing to hide.
+            with contextlib.suppress(OSError), _restoring_network_namespace():
+                syscalls.unshare(syscalls.CLONE_NEWNET)
+                self.no_network = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+
+    @contextlib.contextmanager
+    def entered(self, namespace: int) -> Iterator[None]:
+        """Puts the children that are forked inside `with` into this namespace, or with -1 into a new one.
+
+        The spawner itself stays in its own: see setns(2), CLONE_NEWPID.
+        """
+        if namespace < 0:
+            syscalls.unshare(syscalls.CLONE_NEWPID)
+        else:
+            syscalls.setns(namespace, syscalls.CLONE_NEWPID)
+        try:
+            yield
+        finally:
+            syscalls.setns(self.own, syscalls.CLONE_NEWPID)
+
+    def new(self, tag: int = 0, users: UserNamespace | None = None) -> tuple[int, int]:
+        """Returns the pid of a new pause process, and a descriptor of its namespace. Raises: OSError.
+
+        `tag` is passed to `set_tag` unless it is 0. `users` is to own the namespace, if it is given.
+        """
+        if users is None:
+            pid = self.spare or self._start()
+            self.spare = 0
+        else:
+            pid = self._start_in(users)
+        if tag:
+            self.set_tag(pid, tag)
+        return pid, os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+
+    @staticmethod
+    def set_tag(pid: int, tag: int) -> None:
+        """Tags a pause process, so that it is found if the spawner dies (see `process_tags`)."""
+        resource.prlimit(pid, process_tags.RLIMIT_LOCKS, process_tags.limits_of(tag))
+
+    def _start(self) -> int:
+        with self.entered(-1), contextlib.ExitStack() as stack:
+            if self.no_network >= 0:
+                stack.enter_context(_restoring_network_namespace())
+                syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
+            return pause.start(self.program, child.run_pause)
+
+    def _start_in(self, users: UserNamespace) -> int:
+        def enter() -> None:
+            if self.no_network >= 0:
+                syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
+            # The pod's root user may not traverse the directories above the program.
+            os.chdir(os.path.dirname(self.program) or "/")
+            users.become_root()
+
+        program = f"./{pause.NAME}" if self.program else ""
+        return fork_pid_1(os.fork, enter, lambda: child.run_pause(program))
+
+    def keep_spare(self) -> None:
+        """Starts a pause process for the next container. If that fails, the container starts its own."""
+        if not self.spare:
+            with contextlib.suppress(OSError):
+                self.spare = self._start()
+
+    def reaped(self, pid: int) -> None:
+        """Notes that a child of the spawner has ended."""
+        if pid == self.spare:
+            self.spare = 0
+
+    def close(self) -> None:
+        """Ends the spare pause process."""
+        if self.spare:
+            os.kill(self.spare, signal.SIGKILL)
+            self.spare = 0

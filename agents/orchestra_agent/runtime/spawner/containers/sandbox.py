@@ -1,0 +1,50 @@
+"""The spawner's record of a pod's sandbox, which is what the pod's containers share. `forker` fills it in."""
+
+from __future__ import annotations
+
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
+from orchestra_agent.runtime.spawner.state import Serializable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import ClassVar, Self
+
+
+class Sandbox(Serializable):
+    """One pod's sandbox. Open file descriptors keep its namespaces alive without a process."""
+
+    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    STATE_FIELDS: ClassVar = {"rootfs": "shared", "pause_pidfd": "pause", "lease_over": "over"}
+
+    def __init__(self, pod: str) -> None:
+        # The pod's uid.
+        self.pod = pod
+        # None if the node runs containers without namespaces.
+        self.rootfs: PodRootfs | None = None
+        # hostPID.
+        self.host_pids = False
+        # (file descriptor, CLONE_NEW* flag) of the pod's own UTS, IPC and network namespaces.
+        self.namespaces: list[tuple[int, int]] = []
+        # With `hostUsers: false`, the user namespace that owns the other namespaces.
+        self.users: UserNamespace | None = None
+        # With shareProcessNamespace, descriptors of the PID namespace and of its pause process. Otherwise -1.
+        self.pid_namespace = -1
+        self.pause_pidfd = -1
+        # The mount points of its emptyDir volumes in memory.
+        self.tmpfs: list[str] = []
+        # The directories of the volumes in which mounts propagate between its containers.
+        self.shared_volumes: list[str] = []
+        # Whether the pod is killed when the node's lease expires (see `lease`).
+        self.leased = False
+        # Whether that has happened. No container may then start in this sandbox.
+        self.lease_over = False
+
+    @classmethod
+    def empty(cls) -> Self:
+        return cls("")
+
+    @property
+    def has_separate_pid_namespaces(self) -> bool:
+        """Whether each container has a PID namespace of its own."""
+        return self.rootfs is not None and self.pid_namespace < 0 and not self.host_pids

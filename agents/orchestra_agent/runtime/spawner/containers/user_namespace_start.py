@@ -1,0 +1,77 @@
+"""Starts an image's program as PID 1 in a pod with `hostUsers: false`, which takes two processes.
+
+The pod's user namespace has to own the PID namespace, or root in the container could neither mount /proc nor
+enter that namespace. So PID 1 is forked without the node's privileges. A second process in its PID namespace
+has them, builds the root file system, and exits. PID 1 then enters that root, as `kubectl exec` would.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+from collections.abc import Callable
+
+from orchestra_agent.runtime.spawner.containers import child
+from orchestra_agent.runtime.spawner.containers.pid_namespaces import PidNamespaces
+from orchestra_agent.runtime.spawner.control_groups import cgroups
+from orchestra_agent.runtime.spawner.isolation import user_namespaces
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+
+
+def start(
+    users: UserNamespace,
+    groups: cgroups.Cgroups,
+    pid_namespaces: PidNamespaces,
+    config: ProcessConfig,
+    streams: tuple[int, int, int],
+    run: Callable[[ProcessConfig, int, UserNamespace | None], None],
+) -> int:
+    """Starts both processes, and returns the pid of PID 1. Raises: OSError.
+
+    `run` calls `child.run` with a configuration, a mount namespace to enter or -1, and a user namespace to
+    enter.
+    """
+    # PID 1 waits on the first socket for the mount namespace that the second process builds.
+    waiting, building = socket.socketpair()
+    cgroup_files: list[str] = []
+
+    def fork() -> int:
+        pid, cgroup_files[:] = groups.fork(cgroups.group_of(config["container"]))
+        return pid
+
+    def enter() -> None:
+        cgroups.join(cgroup_files, config["oom_score"])
+        users.enter(config, tuple(fd for fd in streams if fd >= 0))
+
+    def become_program() -> None:
+        building.close()
+        if (root := user_namespaces.await_root(waiting)) >= 0:
+            run({**config, "cgroup_files": []}, root, None)
+        os._exit(child.EXIT_NOT_STARTED)
+
+    with waiting, building:
+        pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
+        namespace = -1
+        try:
+            namespace = os.open(f"/proc/{pid_1}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+            with pid_namespaces.entered(namespace):
+                if fork() == 0:
+                    builder_config: ProcessConfig = {
+                        **config,
+                        "cgroup_files": cgroup_files,
+                        "own_terminal": False,
+                        "hand_over_fd": building.fileno(),
+                    }
+                    run(builder_config, -1, users)
+        except OSError:
+            os.kill(pid_1, signal.SIGKILL)
+            raise
+        finally:
+            if namespace >= 0:
+                os.close(namespace)
+    return pid_1

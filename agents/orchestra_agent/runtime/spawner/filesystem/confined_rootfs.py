@@ -1,0 +1,129 @@
+"""The root file system of a "confined" container: one under Pod Security that runs a program of the node.
+
+Such a container has no image, but must not see the node's files either. Its root is empty except for the
+paths that the agent lists, read-only. Its /sys has none of the file systems that the node mounts there, and
+only its own cgroups. `rootfs` calls these functions between fork and exec.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterator, Sequence
+
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs, mask
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.syscalls import (
+    MS_BIND,
+    MS_NODEV,
+    MS_NOSUID_NODEV_NOEXEC,
+    MS_RDONLY,
+    MS_REC,
+    mount,
+)
+
+_NOBODY = 65534
+# The directories that are created empty: (path, mode).
+_EMPTY_DIRECTORIES = (
+    ("/tmp", 0o1777), ("/run", 0o755), ("/run/lock", 0o1777), ("/var", 0o755), ("/var/tmp", 0o1777),
+    ("/var/log", 0o755), ("/home", 0o755), ("/root", 0o700),
+)  # fmt: skip
+_CGROUP_ROOT = "/sys/fs/cgroup"
+
+
+def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
+    """Adds the node's paths, none of which may be below another, to the empty root. Raises: OSError."""
+    root = node.mount_point
+    for path, mode in _EMPTY_DIRECTORIES:
+        os.makedirs(root + path, exist_ok=True)
+        os.chmod(root + path, mode)
+    os.symlink("/run", f"{root}/var/run")
+    # An overlay without a writable layer needs two lower layers, so this empty directory is the second.
+    empty_layer = f"{node.directory}/nothing"
+    os.makedirs(empty_layer, exist_ok=True)
+    for path in paths:
+        try:
+            mode = os.lstat(path).st_mode
+        except FileNotFoundError:
+            continue
+        os.makedirs(os.path.dirname(root + path), exist_ok=True)
+        if stat.S_ISLNK(mode):
+            os.symlink(os.readlink(path), root + path)
+        elif stat.S_ISDIR(mode) and mode & stat.S_IROTH:
+            os.mkdir(root + path)
+            _mount_readable_files(path, root + path, empty_layer)
+        elif stat.S_ISREG(mode) and mode & stat.S_IROTH:
+            with open(path, "rb") as source, open(root + path, "xb") as copy:
+                copy.write(source.read())
+    for path in node.hidden:
+        is_shown = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
+        if is_shown and os.path.realpath(root + path) == root + path:
+            mask(root + path)
+
+
+def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
+    """Mounts a directory of the node at `target`, showing only what every user of the node may read.
+
+    overlayfs reads its layers with the rights of the user who has mounted it. Here that is the user `nobody`,
+    so even root in the container cannot read a script that contains a password and has the mode 700.
+    """
+    fds = [os.open(each, os.O_PATH | os.O_CLOEXEC) for each in (path, empty_layer, target)]
+    try:
+        source, empty, mount_point = (f"/proc/self/fd/{fd}" for fd in fds)
+        with _as_nobody():
+            mount("orchestra", mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
+    except OSError:
+        # There is no overlayfs, or it does not support this file system.
+        mount(path, target, "", MS_BIND | MS_REC)
+        syscalls.mount_read_only(target)
+    finally:
+        for fd in fds:
+            os.close(fd)
+
+
+@contextlib.contextmanager
+def _as_nobody() -> Iterator[None]:
+    """Makes the kernel check access to files as for the user nobody. The right to mount stays."""
+    groups = os.getgroups()
+    os.setgroups([])
+    before = syscalls.set_file_user(_NOBODY, _NOBODY)
+    try:
+        yield
+    finally:
+        syscalls.set_file_user(*before)
+        os.setgroups(groups)
+
+
+def mount_sys(node: NodeRootfs, group: str) -> None:
+    """Mounts /sys, once this process is in its network namespace and its cgroup `group`. Raises: OSError."""
+    root = node.mount_point
+    mount("sysfs", f"{root}/sys", "sysfs", MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
+    for path in node.masked:
+        if path.startswith("/sys/"):
+            mask(root + path)
+    # The directory of the container's cgroup, by the mount point of each hierarchy in which it has one.
+    own = {
+        point: path
+        for point, path in cgroupfs.own_groups("/proc/self").values()
+        if path.endswith(f"/{group}")
+    }
+    if not own:
+        return
+    if _CGROUP_ROOT in own:
+        # cgroup v2 has one hierarchy, which is mounted at /sys/fs/cgroup itself.
+        mount(own[_CGROUP_ROOT], root + _CGROUP_ROOT, "", MS_BIND)
+    else:
+        mount("orchestra", root + _CGROUP_ROOT, "tmpfs", MS_NOSUID_NODEV_NOEXEC, "mode=755")
+        for point, path in own.items():
+            name = os.path.basename(point)
+            os.mkdir(f"{root}{_CGROUP_ROOT}/{name}")
+            mount(path, f"{root}{_CGROUP_ROOT}/{name}", "", MS_BIND)
+            if "," in name:
+                # A hierarchy such as "cpu,cpuacct" also gets a link for each of its controllers.
+                for controller in name.split(","):
+                    os.symlink(name, f"{root}{_CGROUP_ROOT}/{controller}")
+    syscalls.mount_read_only(root + _CGROUP_ROOT)
+    # Then /proc/self/cgroup agrees with these mounts, and programs find their limits.
+    syscalls.unshare(syscalls.CLONE_NEWCGROUP)

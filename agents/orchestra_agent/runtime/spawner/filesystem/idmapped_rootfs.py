@@ -1,0 +1,75 @@
+"""Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
+
+Each image layer and each volume gets an ID-mapped mount, and `rootfs` builds the root from these in the
+ordinary way. The node's own files and devices are not mapped, so to such a container they belong to `nobody`.
+
+Source: mount_setattr(2), "ID-mapped mounts".
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+
+from orchestra_agent.runtime.spawner.filesystem import image_mounts, rootfs, volume_sources
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
+from orchestra_agent.runtime.spawner.linux import syscalls
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+
+
+def build(
+    users: UserNamespace, node: NodeRootfs, pod: PodRootfs, config: ProcessConfig
+) -> list[tuple[int, MountSpec]]:
+    """Like `rootfs.build`. Files that this process creates from now on belong to the pod's root user."""
+    builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
+    layers = {*config["layers"], *builtin_layers}
+    for layer in layers:
+        # The mapped mount covers the layer in this process's mount namespace only.
+        fd = syscalls.clone_mount(layer)
+        _map_ids(fd, users, "the image")
+        syscalls.attach_mount(fd, os.path.realpath(layer))
+        os.close(fd)
+    syscalls.set_file_user(users.first_id, users.first_id)
+    # Changing the file user has dropped the capabilities that concern files. The mask -1 restores them all.
+    syscalls.set_capabilities(-1)
+    if config["base"] == "image":
+        # Mounts /dev again, over the one that was prepared with the node's root user as its owner.
+        image_mounts.stage(node, users.first_id)
+    # Only the volumes in the request are mapped. The others are created with the right ids on the node.
+    requested = {(mount.source, mount.target) for mount in volume_sources.requested(config)}
+    volumes = rootfs.build(node, pod, config)
+    for fd, mount in volumes:
+        if (
+            (mount.source, mount.target) in requested
+            and mount.volume not in layers
+            and not _has_devices(fd, mount)
+        ):
+            _map_ids(fd, users, f"the volume at {mount.target}")
+    return volumes
+
+
+def _has_devices(fd: int, mount: MountSpec) -> bool:
+    status = os.fstat(fd)
+    is_in_dev = f"{mount.source}/".startswith("/dev/") and status.st_dev == os.stat("/dev").st_dev
+    return is_in_dev or stat.S_IFMT(status.st_mode) in (stat.S_IFCHR, stat.S_IFBLK)
+
+
+def _map_ids(fd: int, users: UserNamespace, title: str) -> None:
+    """Makes a detached mount ID-mapped. `title` names it in the error message."""
+    try:
+        syscalls.map_ids(fd, users.fd)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.EPERM):
+            raise
+        raise OSError(
+            error.errno,
+            f"{title} cannot be used with hostUsers: false, because its file system cannot map ids. "
+            "ext4, XFS, Btrfs and tmpfs can, and NFS cannot",
+        ) from None

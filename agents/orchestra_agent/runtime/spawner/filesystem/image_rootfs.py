@@ -1,0 +1,136 @@
+"""Mounts an image's layers for a container, between fork and exec. No symlink in them may lead to the host.
+
+`upper` is the directory for the container's writable layer. `rootfs` calls these functions.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import stat
+from collections.abc import Sequence
+
+from orchestra_agent.runtime.spawner.filesystem import volume_mounts
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import (
+    KERNEL_DIRECTORIES,
+    PRIVATE_DIRECTORIES,
+    NodeRootfs,
+)
+from orchestra_agent.runtime.spawner.filesystem.overlay import make_upper, mount_overlay
+from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.devices import mount_dev
+from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID
+
+# A container that runs a program of the node can have an image too, of which only this directory is mounted.
+_APP = "/app"
+
+
+def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
+    """Mounts an image at `node.mount_point`, with directories for /proc, /sys and /dev.
+
+    Without overlayfs `layers` is at most one directory, which the container cannot write to. Raises: OSError.
+    """
+    root = node.mount_point
+    if not node.image_options:
+        _mount_without_overlay(root, layers)
+        return
+    make_upper(upper)
+    mount_overlay(root, [*_top_first(layers), node.mount_points_layer], upper, node.image_options, "overlay")
+    for path in KERNEL_DIRECTORIES:
+        _make_directory(root + path)
+
+
+def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
+    """Mounts a root that has only /dev and `pod_layer`, with files such as /etc/hosts. Raises: OSError."""
+    root = node.mount_point
+    if node.image_options:
+        make_upper(upper)
+        mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
+    else:
+        _mount_without_overlay(root, ())
+    if not node.image_options or not node.has_node_layer:
+        mount_dev(root)
+
+
+def _make_directory(path: str) -> None:
+    """Creates a directory in place of a symlink or a file, so that a mount there stays inside the root."""
+    with contextlib.suppress(FileNotFoundError):
+        if stat.S_ISDIR(os.lstat(path).st_mode):
+            return
+        os.unlink(path)
+    os.mkdir(path)
+
+
+def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
+    """Mounts the image read-only, with writable copies of its /tmp and /run."""
+    if layers:
+        volume_mounts.mirror_read_only(layers[0], root)
+    else:
+        syscalls.mount("orchestra", root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
+    for path in KERNEL_DIRECTORIES:
+        _make_directory(root + path)
+    for path, mode in PRIVATE_DIRECTORIES:
+        _make_directory(root + path)
+        syscalls.mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+        if layers and not os.path.islink(layers[0] + path) and os.path.isdir(layers[0] + path):
+            _copy(layers[0] + path, root + path)
+
+
+def _copy(source: str, target: str) -> None:
+    """Copies directories, files and links with their owners and modes. It follows no link."""
+    status = os.lstat(source)
+    if stat.S_ISDIR(status.st_mode):
+        os.makedirs(target, exist_ok=True)
+        for name in os.listdir(source):
+            _copy(f"{source}/{name}", f"{target}/{name}")
+    elif stat.S_ISLNK(status.st_mode):
+        os.symlink(os.readlink(source), target)
+    elif stat.S_ISREG(status.st_mode):
+        with open(source, "rb") as file, open(target, "xb") as copy:
+            _copy_data(file.fileno(), copy.fileno())
+            copy.truncate(status.st_size)
+    else:
+        return
+    with contextlib.suppress(OSError):
+        # A user namespace may have no such owner.
+        os.lchown(target, status.st_uid, status.st_gid)
+    if not stat.S_ISLNK(status.st_mode):
+        os.chmod(target, stat.S_IMODE(status.st_mode))
+
+
+def _copy_data(source: int, target: int) -> None:
+    """Copies a file's bytes but not its holes, with which a small image could fill the node's memory."""
+    offset = 0
+    try:
+        while True:
+            offset = os.lseek(source, offset, os.SEEK_DATA)
+            chunk = os.pread(source, 1 << 16, offset)
+            if not chunk:
+                break
+            offset += os.pwrite(target, chunk, offset)
+    except OSError as error:
+        # ENXIO means that no more data follows.
+        if error.errno != errno.ENXIO:
+            raise
+
+
+def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> MountSpec:
+    """Returns an image's /app as a volume, for a container on the node's files. Raises: OSError."""
+    if not node.image_options:
+        return MountSpec(layers[0] + _APP, _APP, True, layers[0])
+    root = f"{node.directory}/app"
+    for folder in (root, upper):
+        os.makedirs(folder, exist_ok=True)
+    make_upper(upper + _APP)
+    mount_overlay(root, _top_first(layers), upper + _APP, node.image_options)
+    return MountSpec(root + _APP, _APP, read_only, root)
+
+
+def _top_first(layers: Sequence[str]) -> list[str]:
+    """Orders layers for overlayfs, the top one first, and drops repetitions.
+
+    overlayfs refuses a directory twice, and the higher one hides the lower one anyway.
+    """
+    return list(dict.fromkeys(reversed(layers)))

@@ -1,0 +1,291 @@
+"""The node's part of every container's root file system, prepared once when the spawner starts.
+
+The spawner is the parent of every container. A container may run a program of the node instead of an image.
+Its root is then an overlay of the host's `/` and three layers, the upper one first:
+
+    container   writable; on the disk if that can hold a layer, or else in memory
+    pod         files such as /etc/hosts (see `pod_rootfs`)
+    node        an empty /tmp and /run, a /dev with the standard devices, an empty data directory
+
+So hiding something takes no mount in each container. An ordinary user cannot create the node's layer; each
+container then mounts something empty over these paths. Without overlayfs, a container sees the host's
+directories read-only.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from orchestra_agent.runtime.spawner import own_program
+from orchestra_agent.runtime.spawner.filesystem.overlay import (
+    make_like_host,
+    make_upper,
+    mount_overlay,
+    remove_upper,
+)
+from orchestra_agent.runtime.spawner.isolation import pause
+from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
+from orchestra_agent.runtime.spawner.linux.devices import make_devices
+from orchestra_agent.runtime.spawner.state import Serializable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import ClassVar, Self
+
+# Directories that each container has for itself: (path, mode).
+PRIVATE_DIRECTORIES = (("/tmp", 0o1777), ("/run", 0o755))
+# File systems of the kernel, mounted for each container.
+KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
+# Files of the pod, mounted in each image.
+ETC_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
+# The name of the lowest layer of each image, a directory in the agent's data directory.
+MOUNT_POINTS = "mount-points"
+_PROCESSORS = "/sys/devices/system/cpu"
+# Files in /proc and /sys that reveal information about the whole machine, or that change it.
+# Source: the default configuration of OCI runtimes.
+_MASKED = (
+    "/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
+    "/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats",
+    "/sys/devices/virtual/powercap", "/sys/firmware",
+)  # fmt: skip
+_READ_ONLY = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
+# Marks a directory of a layer that hides the one below it instead of being merged with it.
+_OPAQUE = "trusted.overlay.opaque"
+# The size of the spawner's tmpfs.
+_LAYERS_BYTES_MAX = 64 << 20
+
+
+class NodeRootfs(Serializable):
+    """What the root file systems of all containers share."""
+
+    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    STATE_NAME = "Ground"
+    STATE_FIELDS: ClassVar = {
+        "directory": "place", "mount_point": "root", "sysfs": "sys", "pause_program": "pause",
+        "mountinfo": "table", "host_mounts": "shown", "program_directories": "kept",
+        "has_node_layer": "hides", "upper_in_memory": "in_memory", "is_shared": "shares",
+        "overlay_options": "options", "why_no_overlay": "why_not",
+        "mount_points_layer": "mount_points", "data_directory": "data",
+    }  # fmt: skip
+
+    def __init__(self, data: str) -> None:
+        # The agent's data directory.
+        self.data_directory = data
+        # Directories that containers must not see: the data of this agent, and of masters on this machine.
+        self.hidden = [data]
+        # A tmpfs in the spawner's mount namespace, for the node's layer and the pods' directories.
+        self.directory = f"{data}/spawner"
+        # Where each container assembles its root, in its own mount namespace.
+        self.mount_point = f"{self.directory}/root"
+        # A read-only copy of /sys with masked files, to be bind-mounted.
+        self.sysfs = f"{self.directory}/sys"
+        # The path of the pause program, or "" if there is none for this machine (see `pause`).
+        self.pause_program = ""
+        # The paths of _MASKED and of _READ_ONLY that this kernel has.
+        self.masked: list[str] = []
+        self.read_only: list[str] = []
+        # A file descriptor of /proc/self/mountinfo, and the host's mount points that containers see.
+        self.mountinfo = -1
+        self.host_mounts: list[str] = []
+        # Directories below /tmp or /run that stay visible, because Orchestra's own programs run from them.
+        self.program_directories: list[str] = []
+        # Whether the node's layer could be created. Otherwise each container covers those paths by mounts.
+        self.has_node_layer = False
+        # Whether writable layers are in memory, because the disk cannot hold them.
+        self.upper_in_memory = False
+        # Whether `directory` is a shared mount, so that later mounts in it reach processes forked earlier.
+        self.is_shared = False
+        # The mount options for an overlay of the host's `/`. They are "" if that does not work, and why.
+        self.overlay_options = ""
+        self.why_no_overlay = ""
+        # The same two settings for images. An ordinary user can put an image below an overlay, but not `/`.
+        self.image_options = ""
+        self.image_upper_in_memory = False
+        # A layer with only /proc, /sys and /dev, for a root that starts empty.
+        self.image_layer = ""
+        # The lowest layer of each image, which supplies the mount points that the image may lack.
+        self.mount_points_layer = ""
+        # Paths in /sys that are masked for images, in addition to `masked`.
+        self.masked_in_images: list[str] = []
+
+    @classmethod
+    def empty(cls) -> Self:
+        return cls("")
+
+    @classmethod
+    def make(cls, data: str, programs: Sequence[str], hidden: Sequence[str] = ()) -> Self:
+        """Mounts the spawner's tmpfs, creates the node's layer, and tests overlayfs. Raises: OSError."""
+        self = cls(data)
+        private = [path for path, _ in PRIVATE_DIRECTORIES]
+        self.program_directories = sorted({path for path in programs if _is_below(path, private)})
+        # A directory below /tmp, /run or /dev is hidden anyway, unless it is in a program directory.
+        covered = [*private, "/dev"]
+        self.hidden = sorted(
+            path
+            for path in {data, *hidden}
+            if not _is_below(path, covered) or _is_below(path, self.program_directories)
+        )
+        os.makedirs(self.directory, mode=0o711, exist_ok=True)
+        options = f"mode=0711,size={_LAYERS_BYTES_MAX}"
+        syscalls.mount("orchestra", self.directory, "tmpfs", syscalls.MS_NOSUID, options)
+        os.mkdir(f"{self.directory}/pods")
+        os.mkdir(self.mount_point)
+        self.masked = [path for path in _MASKED if os.path.exists(path)]
+        self.read_only = [path for path in _READ_ONLY if os.path.exists(path)]
+        self._prepare_sysfs()
+        self.pause_program = pause.write(f"{self.directory}/{pause.NAME}")
+        self.has_node_layer = self._make_layer(f"{self.directory}/node")
+        lower = [f"{self.directory}/node", "/"]
+        self.overlay_options, self.why_no_overlay = self._try_overlay(f"{data}/layer-trial", lower)
+        if not self.overlay_options:
+            # The data directory's file system may be unable to hold an upper layer, for example if it is an
+            # overlay.
+            self.upper_in_memory = True
+            self.overlay_options, _ = self._try_overlay(f"{self.directory}/layer-trial", lower)
+        if self.overlay_options:
+            self.why_no_overlay = ""
+        self.read_mounts()
+        return self
+
+    def prepare_images(self) -> None:
+        """Creates the layers for roots that do not consist of the node's `/`, once. Raises: OSError."""
+        try:
+            # It goes on the images' disk: with layers on two file systems, files and directories differ in
+            # st_dev.
+            self.mount_points_layer = _make_mount_points(f"{self.data_directory}/{MOUNT_POINTS}")
+        except OSError:
+            # The disk is full. An error during an upgrade of the spawner would end its running containers.
+            self.mount_points_layer = _make_mount_points(f"{self.directory}/{MOUNT_POINTS}")
+        names = os.listdir(_PROCESSORS) if os.path.isdir(_PROCESSORS) else ()
+        throttles = (f"{_PROCESSORS}/{name}/thermal_throttle" for name in names)
+        self.masked_in_images = list(filter(os.path.isdir, throttles))
+        if self.image_layer:
+            return
+        layer = f"{self.directory}/image"
+        for path in KERNEL_DIRECTORIES:
+            os.makedirs(layer + path, 0o755)
+        if self.has_node_layer:
+            os.setxattr(f"{layer}/dev", _OPAQUE, b"y")
+            make_devices(f"{layer}/dev")
+        self.image_layer = layer
+        self.image_options = self.overlay_options
+        self.image_upper_in_memory = self.upper_in_memory
+        for in_memory, folder in ((False, self.data_directory), (True, self.directory)):
+            if not self.image_options:
+                self.image_upper_in_memory = in_memory
+                self.image_options, _ = self._try_overlay(f"{folder}/layer-trial", [layer])
+
+    def _prepare_sysfs(self) -> None:
+        os.mkdir(self.sysfs)
+        syscalls.mount("/sys", self.sysfs, "", syscalls.MS_BIND | syscalls.MS_REC)
+        for path in self.masked:
+            if path.startswith("/sys/"):
+                mask(self.sysfs + path.removeprefix("/sys"))
+        syscalls.mount_read_only(self.sysfs)
+
+    def read_mounts(self) -> None:
+        """Updates `host_mounts` if anything was mounted or unmounted, which poll() reports: see proc(5)."""
+        import select
+
+        if self.mountinfo < 0:
+            self.mountinfo = os.open(mountinfo.OWN, os.O_RDONLY | os.O_CLOEXEC)
+        else:
+            poll = select.poll()
+            poll.register(self.mountinfo, select.POLLPRI)
+            if not poll.poll(0):
+                return
+        own = (
+            *(path for path, _ in PRIVATE_DIRECTORIES),
+            *KERNEL_DIRECTORIES,
+            *self.hidden,
+            own_program.path(),
+        )
+        hidden = tuple(f"{path}/" for path in own)
+        # Only the topmost mounts are listed, because each is bound together with the mounts below it.
+        visible = list(self.program_directories)
+        for path in sorted(each.point for each in mountinfo.read(self.mountinfo)):
+            inside = f"{path}/"
+            if path != "/" and not inside.startswith((*hidden, *(f"{above}/" for above in visible))):
+                visible.append(path)
+        self.host_mounts = visible
+
+    def share(self) -> None:
+        """Lets a process that was forked in advance see the mounts of pods that are opened later.
+
+        Source: mount_namespaces(7), "Shared subtrees". Raises: OSError.
+        """
+        if not self.is_shared:
+            syscalls.mount("", self.directory, "", syscalls.MS_SHARED)
+            self.is_shared = True
+
+    def stop_sharing(self) -> None:
+        """Undoes share(). Raises: OSError."""
+        if self.is_shared:
+            syscalls.mount("", self.directory, "", syscalls.MS_SLAVE | syscalls.MS_REC)
+            self.is_shared = False
+
+    def _make_layer(self, layer: str) -> bool:
+        """Creates the node's layer. Returns False without the privilege for devices and trusted.* xattrs."""
+        os.mkdir(layer, 0o755)
+        try:
+            for path, mode in (
+                *PRIVATE_DIRECTORIES,
+                ("/dev", 0o755),
+                *((path, 0o711) for path in self.hidden),
+            ):
+                make_like_host(layer, path)
+                os.chmod(layer + path, mode)
+                os.setxattr(layer + path, _OPAQUE, b"y")
+            make_devices(f"{layer}/dev")
+        except OSError:
+            return False
+        os.mkdir(f"{layer}/run/lock")
+        os.chmod(f"{layer}/run/lock", 0o1777)
+        return True
+
+    def _try_overlay(self, upper: str, lower: list[str]) -> tuple[str, str]:
+        """Returns the mount options that work with this writable layer, or else "" and the last error.
+
+        With `volatile`, a container's sync of its own layer writes nothing, which spares SD cards.
+        """
+        why = ""
+        for options in (
+            ("volatile", "index=off") if self.has_node_layer else ("userxattr,volatile", "userxattr")
+        ):
+            make_upper(upper)
+            try:
+                mount_overlay(self.mount_point, lower, upper, options)
+            except OSError as error:
+                why = error.strerror or str(error)
+            else:
+                syscalls.unmount(self.mount_point)
+                return options, ""
+            finally:
+                remove_upper(upper)
+        return "", why
+
+
+def _make_mount_points(layer: str) -> str:
+    """Creates a layer with the mount points that an image may lack, so that no start has to create them."""
+    for path in (*KERNEL_DIRECTORIES, "/etc"):
+        os.makedirs(layer + path, exist_ok=True)
+        os.chmod(layer + path, 0o755)
+    for path in ETC_FILES:
+        os.close(os.open(layer + path, os.O_CREAT | os.O_RDONLY | os.O_CLOEXEC, 0o644))
+    return layer
+
+
+def _is_below(path: str, directories: list[str]) -> bool:
+    return any(path.startswith(directory + "/") for directory in directories)
+
+
+def mask(path: str) -> None:
+    """Hides a file or a directory by mounting an empty one over it."""
+    if os.path.isdir(path):
+        flags = syscalls.MS_RDONLY | syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC
+        syscalls.mount("orchestra", path, "tmpfs", flags, "size=0,mode=755")
+    else:
+        syscalls.mount("/dev/null", path, "", syscalls.MS_BIND)
+        # Otherwise root could change the mode of the node's /dev/null. Reading and writing still work.
+        syscalls.mount_read_only(path)

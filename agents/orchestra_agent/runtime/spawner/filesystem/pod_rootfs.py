@@ -1,0 +1,93 @@
+"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Mapping
+
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.filesystem.overlay import make_like_host
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.state import Serializable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Self
+
+
+class PodRootfs(Serializable):
+    """A tmpfs of one pod at `path`, with these directories:
+
+    names/   files such as /etc/hosts: a layer over the node's files, or mounted one by one in an image.
+    shm/     the pod's /dev/shm.
+    layers/  its containers' writable layers, if the disk cannot hold them.
+    """
+
+    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
+    STATE_NAME = "Shared"
+
+    def __init__(self, name: str, path: str) -> None:
+        # The last component of `path`.
+        self.name = name
+        self.path = path
+        # The paths of the files in names/, as a container sees them.
+        self.files: list[str] = []
+        # hostIPC: whether containers get the node's /dev/shm instead of the pod's.
+        self.host_ipc = False
+        # Whether /sys has to show the pod's network devices instead of the node's.
+        self.own_network = False
+
+    @classmethod
+    def empty(cls) -> Self:
+        return cls("", "")
+
+    @classmethod
+    def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
+        """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
+
+        `files` maps the path of each to its text. Raises: OSError.
+        """
+        self = cls(name, f"{node.directory}/pods/{name}")
+        os.mkdir(self.path)
+        flags = syscalls.MS_NOSUID | syscalls.MS_NODEV
+        syscalls.mount("orchestra", self.path, "tmpfs", flags, "mode=0711")
+        os.mkdir(f"{self.path}/layers")
+        os.mkdir(f"{self.path}/shm")
+        os.chmod(f"{self.path}/shm", 0o1777)
+        layer = f"{self.path}/names"
+        os.mkdir(layer, 0o755)
+        self.files = list(files)
+        for path, text in files.items():
+            make_like_host(layer, os.path.dirname(path))
+            fd = os.open(layer + path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            with open(fd, "wb") as file:
+                file.write(text.encode())
+        return self
+
+    def files_of_images(self) -> dict[str, str]:
+        """Returns the files to mount in an image: the path on the node by the path in the container.
+
+        A pod in the node's network gets copies of the node's host name and /etc/hosts. Raises: OSError.
+        """
+        sources = {path: f"{self.path}/names{path}" for path in self.files}
+        if self.own_network:
+            return sources
+        for path in {"/etc/hostname", "/etc/hosts"} - sources.keys():
+            sources[path] = f"{self.path}/{os.path.basename(path)}"
+            with contextlib.suppress(FileExistsError), open(sources[path], "xb") as copy:
+                if path == "/etc/hostname":
+                    copy.write(os.fsencode(f"{os.uname().nodename}\n"))
+                elif os.path.exists(path):
+                    with open(path, "rb") as source:
+                        copy.write(source.read())
+        return sources
+
+    def open_file(self, path: str) -> int:
+        """Returns a file descriptor to read and write one of `files`. Raises: OSError."""
+        return os.open(f"{self.path}/names{path}", os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
+
+    def remove(self) -> None:
+        """Unmounts the tmpfs."""
+        syscalls.unmount(self.path)
+        os.rmdir(self.path)

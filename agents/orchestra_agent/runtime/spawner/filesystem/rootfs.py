@@ -1,0 +1,278 @@
+"""Builds a container's root file system in its own mount namespace, between fork and exec.
+
+Its base is an image, or the node's files with the host's other file systems (read-only). On top come /proc of
+its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes. To "stage" a mount is to make it
+in a scratch directory, possibly before the container is known, and to move it into the root later.
+
+`child` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order.
+"""
+
+# The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
+# (the node's files without an overlay) or "programs" (an empty root with a few of the node's paths). A
+# container is `confined` if Pod Security applies to it.
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from orchestra_agent.runtime.spawner.control_groups import cgroup_view, cgroups
+from orchestra_agent.runtime.spawner.defaults import security_of
+from orchestra_agent.runtime.spawner.filesystem import (
+    confined_rootfs,
+    image_mounts,
+    image_rootfs,
+    image_volumes,
+    volume_mounts,
+    volume_sources,
+)
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import PRIVATE_DIRECTORIES, NodeRootfs, mask
+from orchestra_agent.runtime.spawner.filesystem.overlay import make_upper, mount_overlay
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.devices import (
+    DEVPTS_OPTIONS,
+    bind_device,
+    mount_dev,
+    mount_message_queues,
+    node_devices,
+)
+from orchestra_agent.runtime.spawner.linux.syscalls import (
+    MS_BIND,
+    MS_MOVE,
+    MS_NODEV,
+    MS_NOEXEC,
+    MS_NOSUID,
+    MS_NOSUID_NODEV_NOEXEC,
+    MS_RDONLY,
+    MS_REC,
+    MS_REMOUNT,
+    MS_SLAVE,
+    mount,
+)
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+
+# Below NodeRootfs.directory: mounts that `stage` makes and `build` moves into the root.
+_STAGE = "stage"
+_STAGED = ("/proc", "/sys", "/dev/pts")
+
+
+def stage(node: NodeRootfs, config: ProcessConfig) -> None:
+    """Enters a new mount namespace, and stages the mounts that do not depend on the pod. Raises: OSError."""
+    syscalls.unshare(syscalls.CLONE_NEWNS)
+    # The parent's mounts for pods still propagate to this namespace, and mounts made here stay here.
+    mount("", "/", "", MS_SLAVE | MS_REC)
+    staging = f"{node.directory}/{_STAGE}"
+    security = security_of(config)
+    for path in _STAGED:
+        os.makedirs(staging + path, exist_ok=True)
+    mount("proc", f"{staging}/proc", "proc", MS_NOSUID_NODEV_NOEXEC)
+    if _is_image(config):
+        image_mounts.stage(node)
+    else:
+        mount("/sys" if security["privileged"] else node.sysfs, f"{staging}/sys", "", MS_BIND | MS_REC)
+        mount("devpts", f"{staging}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, DEVPTS_OPTIONS)
+        _stage_host_mounts(node)
+    if security["unmasked"]:
+        return
+    for path in node.read_only:
+        mount(staging + path, staging + path, "", MS_BIND | MS_REC)
+        mount("", staging + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
+    for path in node.masked:
+        if path.startswith("/proc/"):
+            mask(staging + path)
+
+
+def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple[int, MountSpec]]:
+    """Mounts the root at `node.mount_point`. Returns the opened volumes, for `enter`. Raises: OSError."""
+    root = node.mount_point
+    if _is_image(config):
+        image_rootfs.mount_image(
+            node, config["layers"], _upper_directory(pod, config, node.image_upper_in_memory)
+        )
+        if config["no_devices_in_volumes"]:
+            syscalls.restrict_mounts(root, root, MS_NODEV)
+        mount(f"{node.directory}/{_STAGE}/proc", f"{root}/proc", "", MS_MOVE)
+        volumes = image_mounts.mount_all(node, pod, config)
+    else:
+        volumes = _build_on_node(node, pod, config)
+    if os.isatty(0):
+        # The terminal is not in the container's devpts, so this lets ttyname(3) find it as /dev/console.
+        bind_device(root, os.ttyname(0), "/dev/console")
+    volumes += volume_sources.requested(config)
+    if config["image_volumes"]:
+        volumes += image_volumes.make(
+            config, _upper_directory(pod, config, node.image_upper_in_memory), volumes
+        )
+    # The sources are opened now, because their paths are only valid below the host's root.
+    return volume_sources.open_sources(volumes)
+
+
+def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[MountSpec]:
+    """Mounts a root that is not an image's. Returns further mounts to make together with the volumes."""
+    root = node.mount_point
+    security = security_of(config)
+    pod_layer = f"{pod.path}/names"
+    layers = config["layers"]
+    volumes = []
+    if config["base"] == "programs":
+        image_rootfs.mount_empty(node, pod_layer, _upper_directory(pod, config, node.image_upper_in_memory))
+        confined_rootfs.add_node_paths(node, config["shown"])
+    else:
+        _mount_node_files(node, pod, config)
+    if layers:
+        upper = _upper_directory(pod, config, node.image_upper_in_memory)
+        app = image_rootfs.mount_app(node, layers, upper, security["read_only"])
+        app.flags = MS_NODEV if config["no_devices_in_volumes"] else 0
+        volumes.append(app)
+    for path in _STAGED:
+        # A confined container gets its own /sys later.
+        if path != "/sys" or not security["confined"]:
+            mount(f"{node.directory}/{_STAGE}{path}", root + path, "", MS_MOVE)
+    if pod.own_network and not security["confined"]:
+        _mount_pod_network_devices(node, root)
+    mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{root}/dev/shm", "", MS_BIND)
+    mount_message_queues(root, host_ipc=pod.host_ipc)
+    devices = node_devices() if security["privileged"] else security["devices"]
+    for path in devices:
+        bind_device(root, path, path)
+    if not _is_overlay(node, config):
+        volumes += [MountSpec(pod_layer + path, path, False, pod_layer) for path in pod.files]
+    return volumes
+
+
+def mount_cgroups(node: NodeRootfs, config: ProcessConfig) -> None:
+    """Mounts /sys/fs/cgroup, which has to wait until this process is in its cgroups. Raises: OSError."""
+    if _is_image(config):
+        cgroup_view.mount_view(node.mount_point, config["cgroup_view"])
+    elif security_of(config)["confined"]:
+        confined_rootfs.mount_sys(node, cgroups.group_of(config["container"]))
+
+
+def _is_image(config: ProcessConfig) -> bool:
+    return config["base"] == "image"
+
+
+def _has_own_layers(config: ProcessConfig) -> bool:
+    """Whether the root consists of layers of its own, as opposed to the node's `/`."""
+    return config["base"] in ("image", "programs")
+
+
+def _is_overlay(node: NodeRootfs, config: ProcessConfig) -> bool:
+    if _has_own_layers(config):
+        return bool(node.image_options)
+    return bool(node.overlay_options) and config["base"] != "live"
+
+
+def _upper_directory(pod: PodRootfs, config: ProcessConfig, in_memory: bool) -> str:
+    """Returns the directory for the container's writable layer, which is named CONTAINER.RUN."""
+    folder = f"{pod.path}/layers" if in_memory or not config["scratch"] else config["scratch"]
+    return f"{folder}/{config['container'].partition('/')[2].replace('/', '.')}"
+
+
+def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> None:
+    root = node.mount_point
+    is_overlay = _is_overlay(node, config)
+    if is_overlay:
+        upper = _upper_directory(pod, config, node.upper_in_memory)
+        make_upper(upper)
+        mount_overlay(root, [f"{pod.path}/names", f"{node.directory}/node", "/"], upper, node.overlay_options)
+    else:
+        volume_mounts.mirror_read_only("/", root)
+    if not is_overlay or not node.has_node_layer:
+        _cover_private(node, root)
+    for path, staged in _host_mounts(node):
+        if path in pod.files:
+            # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
+            continue
+        if path in node.program_directories:
+            os.makedirs(root + path, exist_ok=True)
+        mount(staged, root + path, "", MS_MOVE)
+
+
+def enter(node: NodeRootfs, volumes: Sequence[tuple[int, MountSpec]]) -> None:
+    """Makes the built root this process's `/`, and mounts the volumes in it. Raises: OSError."""
+    old_root_is_stacked = _pivot(node.mount_point)
+    volume_mounts.mount_all(volumes)
+    os.chdir("/")
+    if old_root_is_stacked:
+        syscalls.unmount(".")
+
+
+def make_read_only(node: NodeRootfs, config: ProcessConfig) -> None:
+    """Makes the root read-only if the container's securityContext says so. Raises: OSError."""
+    if security_of(config)["read_only"]:
+        # Unless the root is one mount, /tmp and /run are mounts of their own, which become read-only too.
+        is_one_mount = _is_overlay(node, config) and (node.has_node_layer or _has_own_layers(config))
+        volumes = {target.rstrip("/") for _, target, *_ in config["mounts"]}
+        volumes.update(config["image_volumes"])
+        mounted = [path for path, _ in PRIVATE_DIRECTORIES if not is_one_mount and path not in volumes]
+        # A remount clears the flags that it does not name.
+        kept_flags = MS_NODEV if _is_image(config) and config["no_devices_in_volumes"] else 0
+        for path in ("/", *mounted):
+            mount("", path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | kept_flags)
+
+
+def _mount_pod_network_devices(node: NodeRootfs, root: str) -> None:
+    """Shows the pod's network devices in /sys. A sysfs lists those of the namespace that has mounted it."""
+    staged = f"{node.directory}/{_STAGE}/sys"
+    mount("sysfs", staged, "sysfs", MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
+    for path in ("/class/net", "/devices/virtual/net"):
+        mount(staged + path, f"{root}/sys{path}", "", MS_BIND)
+
+
+def _pivot(root: str) -> bool:
+    """Makes a directory the root. Returns whether the old root is mounted over it, and must be unmounted.
+
+    Source: pivot_root(2), "pivot_root(".", ".")".
+    """
+    os.chdir(root)
+    try:
+        syscalls.pivot_root(".", ".")
+    except OSError:
+        # The initial ramdisk cannot be pivoted away; a machine that runs from it moves the mount instead.
+        mount(".", "/", "", MS_MOVE)
+        os.chroot(".")
+        return False
+    return True
+
+
+def _cover_private(node: NodeRootfs, root: str) -> None:
+    """Mounts empty directories over /tmp, /run and hidden paths, if the node's layer does not hide them."""
+    for path, mode in (*PRIVATE_DIRECTORIES, *((path, 0o711) for path in node.hidden)):
+        if os.path.isdir(root + path):
+            mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+    mount_dev(root)
+
+
+def _stage_host_mounts(node: NodeRootfs) -> None:
+    """Binds the host's other file systems read-only, without the directories that are to be hidden."""
+    for path, staged in _host_mounts(node):
+        try:
+            # Not stat(2): that fails for a FUSE mount whose program has ended.
+            os.close(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC))
+        except NotADirectoryError:
+            os.close(os.open(staged, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+        else:
+            os.makedirs(staged, exist_ok=True)
+        mount(path, staged, "", MS_BIND | MS_REC)
+        syscalls.mount_read_only(staged)
+        for hidden in node.hidden:
+            if hidden.startswith(f"{path}/"):
+                cover = staged + hidden.removeprefix(path)
+                try:
+                    mount("orchestra", cover, "tmpfs", MS_NOSUID | MS_NODEV, "mode=711")
+                except FileNotFoundError:
+                    # The directory was removed after the spawner's start, so there is nothing to hide.
+                    continue
+
+
+def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
+    """Returns (path, staging path) of the host's mounts. Without overlayfs, the root has most already."""
+    paths = node.host_mounts if node.overlay_options else node.program_directories
+    # Named by the path: a name must not be a directory for one container and a file for another.
+    return [(path, f"{node.directory}/{_STAGE}/{path.replace('/', '-')}") for path in paths]

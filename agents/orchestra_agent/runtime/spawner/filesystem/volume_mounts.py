@@ -1,0 +1,301 @@
+"""Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
+
+A missing mount point is created in the container's writable layer, or in the volume above it. If its
+directory is one of the node's and read-only, that directory is "mirrored": a small tmpfs covers it, shows
+each of its entries (by bind mounts; symlinks are copied), and has room for mount points.
+"""
+
+import contextlib
+import errno
+import os
+import stat
+from collections.abc import Iterator, Sequence
+
+from orchestra_agent.runtime.spawner.filesystem import image_volumes
+from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID, MS_RDONLY, MS_REC
+
+# A read-only directory with more entries is refused: each of them would take a mount.
+_ENTRIES_MAX = 2048
+# The files in /proc that a volume may cover, as lxcfs does. Source: runc's checkProcMount.
+_IN_PROC = (
+    "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
+    "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
+)  # fmt: skip
+# A volume at one of these paths replaces the runtime's own mount, which would otherwise show in /proc/mounts.
+_REPLACED = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
+# Values of MountSpec.kind, which is explained there.
+_WRITTEN_BY_AGENT = ("files", "secrets", "token")
+_IN_MEMORY = ("memory", "secrets", "token")
+
+
+class _MountedVolume:
+    """A volume that has been mounted."""
+
+    def __init__(self, fd: int, mount: MountSpec, path: str) -> None:
+        self.fd = fd
+        self.mount = mount
+        # Its mount point, with symlinks resolved.
+        self.path = path
+        # A path that leads to this mount even if the container's symlinks change.
+        self.opened = f"/proc/self/fd/{fd}"
+
+    def contains(self, path: str) -> bool:
+        """Whether a path without symlinks is this volume or lies in it."""
+        return f"{path}/".startswith(f"{self.path}/")
+
+    @property
+    def allows_mount_points(self) -> bool:
+        """Whether it is read-only, but mount points may still be created in it. runc does that in /dev."""
+        mount = self.mount
+        is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume
+        return mount.read_only and (
+            is_written_by_agent
+            or mount.kind in ("disk", "memory")
+            or (mount.in_image and self.path == "/dev")
+        )
+
+    @contextlib.contextmanager
+    def writable(self) -> Iterator[None]:
+        """Makes the mount writable inside `with`. The container's program does not run yet."""
+        syscalls.change_mount(self.opened, clear=MS_RDONLY)
+        yield
+        syscalls.change_mount(self.opened, add=MS_RDONLY)
+
+
+def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
+    """Mounts the result of `open_sources` in this process's root, and closes the sources. Raises: OSError."""
+    wanted = []
+    for fd, mount in sources:
+        if mount.kind == image_volumes.KIND:
+            fd = image_volumes.fill(fd, mount)
+        if fd >= 0:
+            wanted.append((fd, mount))
+    mounted_so_far: list[_MountedVolume] = []
+    for fd, mount in wanted:
+        if path := _prepare_mount_point(mount, stat.S_ISDIR(os.fstat(fd).st_mode), mounted_so_far):
+            if (
+                mount.in_image
+                and path in _REPLACED
+                and not any(each.contains(path) for each in mounted_so_far)
+            ):
+                # There may be no mount to replace, for example on a node without cgroups.
+                with contextlib.suppress(OSError):
+                    syscalls.unmount(path)
+            folder, name = os.path.split(path)
+            with _opened(folder) as above:
+                # A symlink in the last component is not followed here.
+                syscalls.attach_mount(fd, f"{above}/{name}")
+            mounted_so_far.append(_MountedVolume(fd, mount, path))
+            _set_options(mounted_so_far[-1])
+    close_all({fd for fd, _ in (*sources, *wanted)})
+
+
+def _set_options(mounted: _MountedVolume) -> None:
+    mount = mounted.mount
+    opened = mounted.opened
+    if mount.is_bidirectional:
+        propagation = syscalls.MS_SHARED
+    else:
+        propagation = syscalls.MS_SLAVE if mount.follows_host else syscalls.MS_PRIVATE
+    syscalls.mount("", opened, "", propagation | MS_REC)
+    # The kubelet mounts its tmpfs volumes with neither flag.
+    clear = MS_NOSUID | MS_NODEV if mount.in_image and mount.kind in _IN_MEMORY else 0
+    add = MS_RDONLY if mount.read_only and not mount.is_recursive else 0
+    if add or clear:
+        syscalls.change_mount(opened, add=add, clear=clear)
+    if flags := mount.flags | (MS_RDONLY if mount.read_only and mount.is_recursive else 0):
+        syscalls.restrict_mounts(opened, mounted.path, flags)
+
+
+def _prepare_mount_point(
+    mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]
+) -> str:
+    """Finds or creates a mount point. Returns its path without symlinks, or "" to skip the mount."""
+    if link := _replace_key(mount, is_directory, mounted_so_far):
+        return link
+    # The root has changed, so this follows the container's own symlinks.
+    path = os.path.realpath(mount.target)
+    _check_target(path, mount)
+    above = next((each for each in reversed(mounted_so_far) if each.contains(os.path.dirname(path))), None)
+    if os.path.exists(path):
+        if os.path.isdir(path) != is_directory:
+            wanted, found = ("directory", "file") if is_directory else ("file", "directory")
+            raise NotADirectoryError(
+                errno.ENOTDIR, f"a {wanted} cannot be mounted at {mount.target}, which is a {found}"
+            )
+        # An image's VOLUME inside a persistent volume is skipped if the path has data. Before version 0.5.0
+        # the program wrote there, and its data must not seem to be lost.
+        is_persistent = (
+            above is not None and above.mount.kind in ("node", "remote") and not above.mount.read_only
+        )
+        has_data = mount.kind == image_volumes.KIND and is_persistent and is_directory and os.listdir(path)
+        return "" if has_data else path
+    # This raises an error that names the component of the path that is a file, if there is one.
+    _existing_parent(path)
+    if above is not None and above.allows_mount_points:
+        with above.writable():
+            _make(path, is_directory)
+    elif above is not None and mount.in_image:
+        try:
+            _make(path, is_directory)
+        except OSError as error:
+            if error.errno != errno.EROFS:
+                raise
+            if mount.kind in ("token", image_volumes.KIND):
+                # The pod's manifest has not asked for these mounts, so they are skipped.
+                return ""
+            raise OSError(
+                errno.EROFS,
+                f"cannot make the mount point {mount.target}: the volume at {above.mount.target} is a "
+                f"read-only file system. Create {path.removeprefix(above.path)[1:]} in that volume",
+            ) from None
+    else:
+        _make_mount_point(path, is_directory)
+    return path
+
+
+def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]) -> str:
+    """Makes room for a mount at a path where a ConfigMap or Secret volume has a key.
+
+    A key is a symlink into a directory that the next update removes, together with every mount in it. So a
+    file is mounted on the symlink itself, whose path is returned. For any other mount the symlink is replaced
+    by a directory, and the result is "", as it is if there is no such key.
+    """
+    above = next(
+        (each for each in reversed(mounted_so_far) if mount.target.startswith(f"{each.mount.target}/")), None
+    )
+    if above is None or above.mount.kind not in _WRITTEN_BY_AGENT or not above.allows_mount_points:
+        return ""
+    name, _, rest = mount.target.removeprefix(f"{above.mount.target}/").partition("/")
+    link = f"{above.opened}/{name}"
+    if name.startswith("..") or not os.path.islink(link):
+        return ""
+    if not rest and not is_directory:
+        return f"{above.path}/{name}"
+    with above.writable():
+        os.unlink(link)
+        os.mkdir(link)
+    return ""
+
+
+def _check_target(path: str, mount: MountSpec) -> None:
+    """Refuses targets at which a volume could redirect later mounts, or keep the node's root mounted."""
+    is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _IN_PROC
+    is_proc_of_node = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
+    if path == "/" or (is_in_proc and not is_proc_of_node):
+        raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {path}: change its mountPath")
+
+
+@contextlib.contextmanager
+def _opened(path: str, *, make: bool = False) -> Iterator[str]:
+    """Opens a path that has no symlinks, and yields a /proc/self/fd path for it. Raises: OSError.
+
+    With `make`, it creates missing directories. Symlinks are refused because the node's root is still
+    mounted, and another container of the pod may put a symlink to it into a volume at any time. Source:
+    CVE-2021-30465.
+    """
+    fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
+    try:
+        for name in filter(None, path.split("/")):
+            if make:
+                with contextlib.suppress(FileExistsError):
+                    os.mkdir(name, dir_fd=fd)
+            fd, above = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd), fd
+            os.close(above)
+            if name == ".." or stat.S_ISLNK(os.fstat(fd).st_mode):
+                raise OSError(errno.ELOOP, f"{path} has changed while a volume was mounted there")
+        yield f"/proc/self/fd/{fd}"
+    finally:
+        os.close(fd)
+
+
+def make_working_directory(path: str, user: int | None, group: int | None) -> None:
+    """Creates a missing workingDir, as container engines do, and gives it to the container's user.
+
+    Raises: OSError.
+    """
+    if os.path.lexists(path):
+        return
+    created = os.path.realpath(path)
+    existing = _existing_parent(created)
+    _make_mount_point(created, True)
+    while user is not None and created != existing:
+        with contextlib.suppress(OSError):
+            # A user namespace may have no such owner.
+            os.chown(created, user, -1 if group is None else group)
+        created = os.path.dirname(created)
+
+
+def _existing_parent(target: str) -> str:
+    """Returns the nearest existing directory above a missing path, or "" if the path itself exists."""
+    if os.path.exists(target):
+        return ""
+    parent = os.path.dirname(target)
+    while not os.path.isdir(parent):
+        if os.path.lexists(parent):
+            raise NotADirectoryError(errno.ENOTDIR, f"{target}: {parent} is not a directory")
+        parent = os.path.dirname(parent)
+    return os.path.realpath(parent)
+
+
+def _make_mount_point(target: str, is_directory: bool) -> None:
+    parent = _existing_parent(target)
+    try:
+        _make(target, is_directory)
+    except OSError as error:
+        if error.errno != errno.EROFS:
+            raise
+        mirror(parent, parent)
+        _make(target, is_directory)
+
+
+def _make(target: str, is_directory: bool) -> None:
+    with _opened(target if is_directory else os.path.dirname(target), make=True) as folder:
+        if not is_directory:
+            with contextlib.suppress(FileExistsError):
+                os.mknod(f"{folder}/{os.path.basename(target)}", stat.S_IFREG | 0o644)
+
+
+def mirror_read_only(directory: str, mount_point: str) -> None:
+    """Mirrors a directory with read-only entries, as a root without overlayfs. Raises: OSError."""
+    mirror(directory, mount_point)
+    syscalls.mount_read_only(mount_point)
+    syscalls.mount(
+        "", mount_point, "", syscalls.MS_BIND | syscalls.MS_REMOUNT | syscalls.MS_NOSUID | syscalls.MS_NODEV
+    )
+
+
+def mirror(directory: str, mount_point: str) -> None:
+    """Mounts a small tmpfs at `mount_point` that shows each entry of `directory`. Raises: OSError."""
+    with _opened(os.path.realpath(directory)) as opened:
+        _mirror(opened, directory, mount_point)
+
+
+def _mirror(opened: str, directory: str, mount_point: str) -> None:
+    names = os.listdir(opened)
+    if len(names) > _ENTRIES_MAX:
+        raise OSError(
+            errno.E2BIG,
+            f"{directory} has {len(names)} entries, too many to add a mount point: make it on the node",
+        )
+    mode = stat.S_IMODE(os.stat(opened).st_mode)
+    flags = syscalls.MS_NOSUID | syscalls.MS_NODEV
+    syscalls.mount("orchestra", mount_point, "tmpfs", flags, f"mode={mode:o},size=16m")
+    for name in names:
+        source = f"{opened}/{name}"
+        target = f"{mount_point.rstrip('/')}/{name}"
+        try:
+            status = os.lstat(source)
+        except OSError:
+            continue
+        if stat.S_ISLNK(status.st_mode):
+            os.symlink(os.readlink(source), target)
+            continue
+        if stat.S_ISDIR(status.st_mode):
+            os.mkdir(target)
+        else:
+            os.close(os.open(target, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+        syscalls.mount(source, target, "", syscalls.MS_BIND | syscalls.MS_REC)

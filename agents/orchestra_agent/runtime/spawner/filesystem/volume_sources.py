@@ -1,0 +1,178 @@
+"""Opens the sources of a container's volume mounts, each as a detached copy with the mounts below it.
+
+The spawner, the parent of all containers, has a mount namespace that is a copy of the node's. If the
+machine's mounts are private, that copy gets no later mounts and passes none back. So hostPath volumes are
+opened in the agent's mount namespace. A pod's own volumes are in the spawner's, and become shared if mounts
+are to propagate.
+
+Source: mount_namespaces(7), "Shared subtrees".
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import itertools
+import os
+from collections.abc import Iterator, Sequence
+
+from orchestra_agent.runtime.spawner.control_groups import device_rules
+from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from orchestra_agent.runtime.spawner.config import ProcessConfig
+
+# How often to retry opening a source, because an update of a ConfigMap or Secret may replace the file.
+_OPEN_RETRIES_MAX = 3
+# The kinds of volumes in which mounts can propagate between the containers of a pod.
+_SHARED_IN_POD = ("disk", "memory", "remote")
+_FLAGS = {"nosuid": syscalls.MS_NOSUID, "nodev": syscalls.MS_NODEV, "noexec": syscalls.MS_NOEXEC}
+
+
+class MountSpec:
+    """A volume, or a path in it, that is to be mounted. The arguments are those of `protocol.MountRow`."""
+
+    def __init__(
+        self,
+        source: str,
+        target: str,
+        read_only: bool,
+        volume: str,
+        follows_host: bool = False,
+        kind: str = "",
+        is_bidirectional: bool = False,
+        is_recursive: bool = True,
+        options: Sequence[str] = (),
+    ) -> None:
+        # An existing file or directory.
+        self.source = source
+        self.target = os.path.normpath(f"/{target.lstrip('/')}")
+        self.read_only = read_only
+        # The volume's directory, which `source` must not leave.
+        self.volume = volume
+        # mountPropagation: HostToContainer.
+        self.follows_host = follows_host
+        # `node` for a hostPath, `remote` for a file system that is mounted for the pod, `disk` and `memory`
+        # for an emptyDir, `files` and `secrets` for volumes whose files the agent writes, `token` for the
+        # automatically mounted service account token, `image_volumes.KIND`, or "" for anything else.
+        self.kind = kind
+        # mountPropagation: Bidirectional.
+        self.is_bidirectional = is_bidirectional
+        # Whether `read_only` also applies to the mounts below the source.
+        self.is_recursive = is_recursive
+        # MS_NOSUID, MS_NODEV and MS_NOEXEC, for this mount and the mounts below it.
+        self.flags = sum({_FLAGS[option] for option in options})
+        # The directory in /proc of a process in whose mount namespace the source is opened; "" for this
+        # process.
+        self.source_proc = ""
+        # Whether the container's root is an image.
+        self.in_image = False
+
+
+def requested(config: ProcessConfig) -> list[MountSpec]:
+    """Returns the mounts that the agent has requested for a container."""
+    mounts = []
+    for row in config["mounts"]:
+        mount = MountSpec(*row)
+        mount.in_image = config["base"] == "image"
+        if mount.kind == "node":
+            mount.source_proc = config["agent"]
+        elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
+            mount.source_proc = config["spawner_proc"]
+        if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
+            mount.flags |= syscalls.MS_NODEV
+        mounts.append(mount)
+    return mounts
+
+
+def open_sources(mounts: Sequence[MountSpec]) -> list[tuple[int, MountSpec]]:
+    """Returns a descriptor for each mount's source. Call it before the root changes. Raises: OSError.
+
+    The order is containerd's, by the depth of the target, so that one volume may be inside another. It
+    matters already here, because /proc/mounts lists mounts in the order in which they were cloned.
+    """
+    sources = []
+    in_order = sorted(mounts, key=lambda mount: mount.target.count("/"))
+    for process, group in itertools.groupby(in_order, lambda mount: mount.source_proc):
+        with _mount_namespace_of(process) if process else contextlib.nullcontext():
+            sources += [(_open_with_retries(mount), mount) for mount in group]
+    return sources
+
+
+@contextlib.contextmanager
+def _mount_namespace_of(process: str) -> Iterator[None]:
+    """Inside `with`, uses the mount namespace and the root of the process with this /proc directory."""
+    paths = (f"{each}/{name}" for each in (process, "/proc/self") for name in ("ns/mnt", "root"))
+    fds = [os.open(path, os.O_RDONLY | os.O_CLOEXEC) for path in paths]
+    _enter(*fds[:2])
+    try:
+        if any(each.root.startswith("mnt:[") for each in mountinfo.read()):
+            # snapd bind-mounts mount namespaces on files. The kernel refuses to attach such mounts in a newer
+            # namespace, so this continues in a copy of the namespace, which lacks them.
+            syscalls.unshare(syscalls.CLONE_NEWNS)
+        yield
+    finally:
+        _enter(*fds[2:])
+        close_all(fds)
+
+
+def _enter(namespace: int, root: int) -> None:
+    syscalls.setns(namespace, syscalls.CLONE_NEWNS)
+    os.fchdir(root)
+    os.chroot(".")
+
+
+def _open_with_retries(mount: MountSpec) -> int:
+    for _ in range(_OPEN_RETRIES_MAX):
+        with contextlib.suppress(FileNotFoundError):
+            return _open_source(mount)
+    return _open_source(mount)
+
+
+def _open_source(mount: MountSpec) -> int:
+    if mount.source == mount.volume:
+        return syscalls.clone_mount(mount.source, recursive=True)
+    real = os.path.realpath(mount.source)
+    volume = os.path.realpath(mount.volume)
+    if real != volume and not real.startswith(volume.rstrip("/") + "/"):
+        raise PermissionError(errno.EPERM, f"subPath of the volume at {mount.target} leads out of the volume")
+    fd = os.open(real, os.O_PATH | os.O_CLOEXEC)
+    try:
+        # Another container of the pod may have replaced a directory on the way by a symlink meanwhile.
+        if os.readlink(f"/proc/self/fd/{fd}") != real:
+            raise PermissionError(
+                errno.EPERM, f"subPath of the volume at {mount.target} has changed while it was opened"
+            )
+        return syscalls.clone_mount(f"/proc/self/fd/{fd}", recursive=True)
+    finally:
+        os.close(fd)
+
+
+def share_volumes(config: ProcessConfig, shared: list[str]) -> None:
+    """Lets mounts propagate in the pod's own volumes, if a container asks for that. Runs before the fork.
+
+    `shared` lists the pod's volumes that are shared already, and gets the new ones. Raises: OSError.
+    """
+    for row in config["mounts"]:
+        mount = MountSpec(*row)
+        if mount.kind in _SHARED_IN_POD and (mount.follows_host or mount.is_bidirectional):
+            config["spawner_proc"] = os.path.realpath("/proc/self")
+            if mount.volume not in shared:
+                syscalls.mount(mount.volume, mount.volume, "", syscalls.MS_BIND | syscalls.MS_REC)
+                shared.append(mount.volume)
+            syscalls.mount("", mount.volume, "", syscalls.MS_SHARED)
+
+
+def unshare_volumes(shared: list[str]) -> None:
+    """Undoes share_volumes(), and detaches what containers have mounted in these volumes and on them."""
+    while shared:
+        path = shared.pop()
+        # The loop ends when the path is no mount point any more.
+        with contextlib.suppress(OSError):
+            while True:
+                # Without this, the node's own mounts would be unmounted too, if a container has bound them
+                # here.
+                syscalls.mount("", path, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
+                syscalls.unmount(path)

@@ -1,0 +1,57 @@
+"""Tunes this process's memory: unmaps rarely used code, and takes the page faults after a fork in advance.
+
+Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
+the next use maps it again, mostly from the page cache. For the agent and its spawner (the process that runs
+containers), which are idle nearly always, such pages are a third of their resident memory.
+"""
+
+import os
+import re
+
+from orchestra_agent.runtime.spawner.linux import syscalls
+
+_MADV_DONTNEED = 4
+_MADV_POPULATE_WRITE = 23
+
+
+def _clean_mappings() -> list[tuple[int, int]]:
+    """Returns (start, length) of each read-only file mapping in which this process has changed no page."""
+    mappings = []
+    start = length = 0
+    with open("/proc/self/smaps", "rb") as lines:
+        for line in lines:
+            word, _, rest = line.partition(b" ")
+            if not word.endswith(b":"):
+                # A new mapping: `start-end permissions offset device inode path`.
+                fields = rest.split()
+                begin, _, end = word.partition(b"-")
+                start = int(begin, 16)
+                # The inode of an anonymous mapping is 0.
+                is_file = fields[0][:2] == b"r-" and fields[3] != b"0"
+                length = int(end, 16) - start if is_file else 0
+            elif word == b"Anonymous:" and length and rest.split()[0] == b"0":
+                mappings.append((start, length))
+    return mappings
+
+
+def release_code_pages() -> None:
+    """Unmaps all clean pages of files until they are used again. Takes about a millisecond."""
+    for start, length in _clean_mappings():
+        syscalls.advise(start, length, _MADV_DONTNEED)
+
+
+def take_page_faults() -> None:
+    """Takes the copy-on-write faults that follow a fork now, so that they do not delay a container's start.
+
+    Parent and child share their memory until they write to it, and Python writes a reference count whenever
+    it uses an object. This copies more pages than a start needs, so it is only for idle times. Before
+    Linux 5.14 it does nothing.
+    """
+    with open("/proc/self/maps", "rb") as file:
+        lines = [line for line in file if b" rw-p " in line]
+    page = os.sysconf("SC_PAGE_SIZE")
+    for line in lines:
+        start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
+        # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
+        for used in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
+            syscalls.advise(start + used.start() * page, len(used[0]) * page, _MADV_POPULATE_WRITE)

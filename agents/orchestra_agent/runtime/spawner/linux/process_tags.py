@@ -1,0 +1,206 @@
+"""Finds every process of a container without cgroups, even after setsid or a double fork.
+
+Each container has a "tag", which consists of the "node tag" (a random number for the node) and a counter. It
+is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since Linux 2.4.25, which fork and exec
+pass on, and which any process may lower. So the processes that a dead spawner (the parent of all containers)
+has left can be distinguished from everything else on the machine.
+
+The hard limit holds the "node mark", which is the node tag reduced to fit, and the soft limit holds the
+counter. A "mark" is both limits in one number: as much of a tag as can be read back from a process.
+
+Source: getrlimit(2), RLIMIT_LOCKS; the kernel's asm/resource.h, RLIM_INFINITY.
+"""
+
+import os
+import resource
+import signal
+from collections.abc import Iterator
+
+from orchestra_agent.runtime.spawner.linux import syscalls
+
+RLIMIT_LOCKS = 10
+# A tag is `node_tag << COUNTER_BITS | counter`.
+COUNTER_BITS = 22
+_COUNTER_RANGE = 1 << COUNTER_BITS
+_NODE_BITS = 40
+# The number of node marks. They lie above every counter, because a hard limit cannot be below the soft one,
+# and below 2^31 - 1, which some 32-bit kernels take for `unlimited`.
+_NODE_MARKS = (1 << 31) - 2 - _COUNTER_RANGE
+
+
+def new_node_tag() -> int:
+    """Returns a random node tag whose mark this process may set, which means below its own hard limit."""
+    hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+    top = 1 << _NODE_BITS
+    if hard != resource.RLIM_INFINITY:
+        top = min(top, hard - _COUNTER_RANGE)
+    return 1 + int.from_bytes(os.urandom(8), "big") % max(1, top - 1)
+
+
+def _node_mark(node_tag: int) -> int:
+    return _COUNTER_RANGE + node_tag % _NODE_MARKS
+
+
+def limits_of(tag: int) -> tuple[int, int]:
+    """Returns the soft and the hard limit that store a tag."""
+    return tag % _COUNTER_RANGE, _node_mark(tag >> COUNTER_BITS)
+
+
+def mark_of(tag: int) -> int:
+    """Returns the mark that `tagged_processes` reports for a process with this tag."""
+    counter, node = limits_of(tag)
+    return node << COUNTER_BITS | counter
+
+
+def mark_from(soft: int, hard: int) -> int:
+    """Returns the mark of a process with these limits, or 0 for a process without a tag."""
+    if soft == hard > _COUNTER_RANGE:
+        # Containers that version 0.3.0 has started have the whole tag as both limits.
+        return mark_of(hard)
+    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARKS
+    return hard << COUNTER_BITS | soft if is_tag else 0
+
+
+def set_tag(tag: int) -> None:
+    """Tags this process and everything that it will start."""
+    resource.setrlimit(RLIMIT_LOCKS, limits_of(tag))
+
+
+def mark_spawner(node_tag: int) -> None:
+    """Marks this process as the node's spawner, by the node mark in its soft limit only."""
+    hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+    resource.setrlimit(RLIMIT_LOCKS, (_node_mark(node_tag), hard))
+
+
+def tag_as_relay(is_relay: bool) -> None:
+    """Marks this process as an agent by a soft limit of 0, or with False removes that from an agent's child.
+
+    An agent relays connections for others: port-forward, node ports, probes. A master on the same machine
+    must not mistake those for connections of the user who owns it, so it trusts no process with a lowered
+    limit.
+    """
+    hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+    resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
+
+
+def spawners(node_tag: int) -> list[int]:
+    """Returns the pids of the node's spawner, and of its children that are not containers yet."""
+    node_mark = _node_mark(node_tag)
+    pids = []
+    for name in os.listdir("/proc"):
+        if name.isdigit():
+            pid = int(name)
+            soft, hard = _limits(pid)
+            if soft == node_mark and hard != node_mark and _is_alive(pid):
+                pids.append(pid)
+    return pids
+
+
+def _limits(pid: int) -> tuple[int, int]:
+    """Returns a process's soft and hard limit; -1 for unlimited, and for a process that has ended."""
+    try:
+        return resource.prlimit(pid, RLIMIT_LOCKS)
+    except PermissionError:
+        # Another user's process; its limits file is readable by all.
+        try:
+            with open(f"/proc/{pid}/limits", "rb") as limits:
+                for line in limits:
+                    if line.startswith(b"Max file locks"):
+                        soft, hard = (int(word) if word.isdigit() else -1 for word in line.split()[3:5])
+                        return soft, hard
+        except OSError:
+            pass
+    except OSError:
+        pass
+    return -1, -1
+
+
+def _is_alive(pid: int) -> bool:
+    """Whether a process exists and is no zombie."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as stat:
+            state = stat.read(512).rpartition(b")")[2].split()[0]
+    except (OSError, IndexError):
+        return False
+    return state not in (b"Z", b"X")
+
+
+def tagged_processes() -> Iterator[tuple[int, int]]:
+    """Yields (pid, mark) of every running process that has a tag."""
+    for name in os.listdir("/proc"):
+        if name.isdigit():
+            pid = int(name)
+            mark = mark_from(*_limits(pid))
+            if mark and _is_alive(pid):
+                yield pid, mark
+
+
+def members(tag: int) -> list[int]:
+    """Returns the pids of the running processes of one container."""
+    wanted = mark_of(tag)
+    return [pid for pid, mark in tagged_processes() if mark == wanted]
+
+
+def leftovers(node_tag: int) -> list[int]:
+    """Returns the pids of the running processes of all containers of one node."""
+    node = _node_mark(node_tag)
+    return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node]
+
+
+def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
+    """Signals a process after checking that its pid has not been reused.
+
+    `tag` is a container's tag, or a node tag, which matches all of the node's containers and its spawner.
+    """
+    try:
+        fd = syscalls.pidfd_open(pid)
+    except OSError:
+        return
+    try:
+        soft, hard = _limits(pid)
+        mark = mark_from(soft, hard)
+        if mark == mark_of(tag) or _node_mark(tag) in (mark >> COUNTER_BITS, soft):
+            syscalls.pidfd_send_signal(fd, number)
+    except OSError:
+        pass
+    finally:
+        os.close(fd)
+
+
+def usage(pid: int) -> tuple[int, int, int]:
+    """Returns (CPU milliseconds, resident bytes, 1 as its count) of one process; zeros if it has ended."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as stat:
+            fields = stat.read().rpartition(b")")[2].split()
+    except OSError:
+        return 0, 0, 0
+    # utime, stime, cutime and cstime. The last two cover reaped children, which no poll may ever have seen.
+    ticks = sum(map(int, fields[11:15]))
+    return ticks * 1000 // os.sysconf("SC_CLK_TCK"), int(fields[21]) * os.sysconf("SC_PAGE_SIZE"), 1
+
+
+def session_of(pid: int) -> int:
+    """Returns the id of a process's session, or 0 if the process has ended."""
+    try:
+        return os.getsid(pid)
+    except OSError:
+        return 0
+
+
+def program_of(pid: int) -> str:
+    """Returns the short name of a process's program, or "" if it has ended."""
+    try:
+        with open(f"/proc/{pid}/comm", "rb") as name:
+            return name.read().decode(errors="replace").strip()
+    except OSError:
+        return ""
+
+
+def signal_session(session: int, tag: int, number: int) -> bool:
+    """Signals the processes of one session in a container. Returns whether there were any."""
+    found_any = False
+    for pid in members(tag):
+        if session_of(pid) == session:
+            found_any = True
+            kill(pid, tag, number)
+    return found_any

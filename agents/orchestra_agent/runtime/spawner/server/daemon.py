@@ -1,0 +1,418 @@
+"""The spawner's event loop, and its handlers for the agent's requests, which `protocol` documents.
+
+The spawner is the parent of every container on the node, and outlives the agent. `Forker` creates sandboxes
+and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner also holds
+what must survive a restart of the agent: the pods' checkpoints, listening sockets, and the time at which the
+node's lease expires (see `lease`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import signal
+import time
+
+from orchestra_agent.runtime.spawner import defaults, state
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.containers.log_capture import Capture, RotatingLogFile
+from orchestra_agent.runtime.spawner.containers.pid_namespaces import PidNamespaces
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
+from orchestra_agent.runtime.spawner.containers.sandbox import Sandbox
+from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, group_of
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, why_unavailable
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, reexec
+from orchestra_agent.runtime.spawner.server.connection import AgentLink
+from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
+from orchestra_agent.runtime.spawner.server.poller import Poller
+from orchestra_agent.runtime.spawner.server.stale_mounts import StaleMounts
+from orchestra_agent.runtime.spawner.server.standby import Standby
+from orchestra_agent.runtime.spawner.server.stats import usage_of
+from orchestra_agent.runtime.spawner.server.supervisor import RECHECK_S, ProcessSupervisor
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import ClassVar, Self
+
+    from orchestra_agent.runtime.spawner import protocol
+
+# How long the exiting spawner waits for its children.
+_REAP_S = 5.0
+# How long a spawner waits for an agent when it has no pods and no checkpoints.
+_LINGER_EMPTY_S = 1.0
+
+
+class Spawner(state.Serializable):
+    """The containers of one node. Everything runs in the one thread that calls `run`."""
+
+    # How this object is handed over at an upgrade (see `state`).
+    TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
+    STATE_FIELDS: ClassVar = {
+        "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
+        "_node_port_sockets": "_sockets",
+    }  # fmt: skip
+    PARTS = ("_supervisor",)
+
+    def __init__(self, build: str, listener: int, forker: Forker, linger_s: float) -> None:
+        # The checksum of this code, by which an agent decides whether to upgrade the spawner.
+        self.build = build
+        # The file descriptor of the socket on which agents connect.
+        self._listener = listener
+        # How long the spawner keeps its containers without an agent, before it exits. Negative: indefinitely.
+        self._linger_s = linger_s
+        self._forker = forker
+        self._poller = Poller()
+        self._agent = AgentLink(self._poller, self._handle_request, self._on_agent_disconnect)
+        # Decides when to prepare the next container in advance, and when to free memory.
+        self._standby = Standby()
+        self._stale_mounts = StaleMounts(self._poller)
+        self._supervisor = ProcessSupervisor(
+            self._poller, self._agent, forker, self._standby.expect_more, self._close_sandbox_if_empty
+        )
+        # File descriptors that are not passed on at an upgrade.
+        self._own_fds: set[int] = set()
+        # By the pod's uid.
+        self._sandboxes: dict[str, Sandbox] = {}
+        # The agent's checkpoints by pod, for its next start.
+        self._checkpoints: dict[str, str] = {}
+        # By pod, the id of a `close` request that waits for the pod's containers to end.
+        self._closing: dict[str, int | None] = {}
+        # When the node's lease expires, by CLOCK_BOOTTIME.
+        self._lease_ns = 0
+        # The call that informs a master if the agent dies while containers run.
+        self._death_notice = DeathNotice()
+        self._got_sigterm = False
+        # The file descriptors of the node ports' sockets, and of the DNS server's, by address.
+        self._node_port_sockets: dict[str, int] = {}
+        self._dns_sockets: dict[str, list[int]] = {}
+
+    @classmethod
+    def empty(cls) -> Self:
+        return cls("", -1, Forker.empty(), -1.0)
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether the spawner and its containers have namespaces."""
+        return self._forker.node_rootfs is not None
+
+    # -- main loop -------------------------------------------------------------------------------
+
+    def run(self) -> None:
+        """Serves until a `shutdown` request or a long absence of the agent, then ends every container."""
+        # Python writes a byte to this pipe for each signal, so SIGCHLD wakes the poller.
+        wake_r, wake_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGTERM, self._on_sigterm)
+        signal.set_wakeup_fd(wake_w, warn_on_full_buffer=False)
+        self._own_fds = {wake_r, wake_w, self._poller.fileno()}
+        self._poller.watch(wake_r, lambda: self._supervisor.reap(wake_r))
+        self._agent.listen(self._listener)
+        self._forker.resume()
+        self._supervisor.resume()
+        self._supervisor.reap(wake_r)
+        while not (self._supervisor.is_stopping and not self._supervisor.processes):
+            is_idle = not self._poller.wait(0 if self._standby.is_due else self._timeout())
+            if is_idle and self._standby.is_due:
+                # Only when idle: on a small machine this would delay a container that is starting.
+                self._standby.prepare(self._forker)
+            self._supervisor.check_ending()
+            self._check_deadlines()
+            self._standby.free_when_idle(self._forker)
+        for sandbox in self._sandboxes.values():
+            self._forker.close_sandbox(sandbox)
+        self._sandboxes.clear()
+        self._death_notice.hang_up()
+        self._forker.close()
+        # Reap the helper processes that were just killed. After the timeout, init inherits the rest.
+        deadline = time.monotonic() + _REAP_S
+        with contextlib.suppress(ChildProcessError):
+            while time.monotonic() < deadline:
+                if os.waitpid(-1, os.WNOHANG)[0] == 0:
+                    self._poller.wait(RECHECK_S)
+
+    def _timeout(self) -> float | None:
+        """Returns the seconds until the next deadline, or None if there is none."""
+        now = time.monotonic()
+        timeouts = [*self._supervisor.timeouts(), *self._standby.timeouts()]
+        if not self._agent.is_connected:
+            if self._current_linger_s() >= 0:
+                timeouts.append(self._agent.disconnected_at + self._current_linger_s() - now)
+            if self._node_port_sockets:
+                timeouts.append(self._agent.disconnected_at + node_port_sockets.HOLD_S - now)
+        if self._death_notice.due:
+            timeouts.append(self._death_notice.due - now)
+        timeouts += lease.timeouts(self._sandboxes.values(), self._lease_ns)
+        return max(0.001, min(timeouts)) if timeouts else None
+
+    def _check_deadlines(self) -> None:
+        now = time.monotonic()
+        if 0 < self._death_notice.due <= now:
+            self._death_notice.send(agent_is_back=self._agent.is_connected)
+        self._supervisor.check_deadlines()
+        if expired_pods := lease.expire(self._sandboxes.values(), self._lease_ns):
+            for process in self._supervisor.processes.values():
+                if process.pod in expired_pods and not process.ended:
+                    self._supervisor.kill(process)
+        if self._agent.is_connected:
+            return
+        disconnected_s = now - self._agent.disconnected_at
+        if self._node_port_sockets and disconnected_s >= node_port_sockets.HOLD_S:
+            node_port_sockets.close_others(self._node_port_sockets, ())
+        if 0 <= self._current_linger_s() <= disconnected_s or (
+            self._got_sigterm and self._supervisor.all_ended
+        ):
+            self._agent.stop_accepting()
+            self._supervisor.stop_all()
+
+    def _on_sigterm(self, *_: object) -> None:
+        """Lets the spawner exit once the agent and all containers are gone. The signal may be a mistake."""
+        self._got_sigterm = True
+
+    def _current_linger_s(self) -> float:
+        """Returns how long the spawner now waits for an agent before it exits. Negative: indefinitely."""
+        is_empty = not self._sandboxes and not self._supervisor.processes and not self._checkpoints
+        if self._linger_s < 0 and is_empty:
+            has_sockets = self._node_port_sockets and not self._got_sigterm
+            return node_port_sockets.HOLD_S if has_sockets else _LINGER_EMPTY_S
+        return self._linger_s
+
+    def _on_agent_disconnect(self) -> None:
+        self._supervisor.hang_up_all()
+        if not self._supervisor.is_stopping and not self._supervisor.all_ended:
+            self._death_notice.schedule()
+
+    def _close_sandbox_if_empty(self, pod: str) -> None:
+        """Closes the pod's sandbox if that was requested and no other container is left."""
+        if pod not in self._closing:
+            return
+        processes = [each for each in self._supervisor.processes.values() if each.pod == pod]
+        if any(not process.ended and not process.parent_container for process in processes):
+            return
+        for process in processes:
+            if process.ended:
+                del self._supervisor.processes[process.id]
+        self._forker.close_sandbox(self._sandboxes.pop(pod))
+        self._supervisor.limit_memory(pod, 0)
+        self._supervisor.memory_volumes.pop(pod, None)
+        self._agent.send_reply(self._closing.pop(pod), {"ok": True})
+
+    # -- requests: `_do_<op>` handles the operation of that name, so these methods cannot be renamed --
+
+    def _handle_request(self, request: protocol.Envelope) -> None:
+        reply: protocol.Reply | None
+        try:
+            handler = getattr(self, f"_do_{request['op']}")
+            reply = handler(defaults.completed_request(request, request["op"]))
+        except Exception as error:  # noqa: BLE001 - an error must not end the parent of every container
+            reply = _error_reply(error)
+        # A handler returns None if the reply follows when the work is done.
+        if reply is not None and request["id"] is not None:
+            self._agent.send_reply(request["id"], reply)
+            if request["op"] == "open" and reply["ok"]:
+                self._standby.expect_start()
+
+    def _do_open(self, request: protocol.OpenRequest) -> protocol.Reply:
+        if request["pod"] not in self._sandboxes:
+            sandbox = self._sandboxes[request["pod"]] = self._forker.open_sandbox(request)
+            self._supervisor.limit_memory(sandbox.pod, request["limits"].get("memory", 0))
+            if sandbox.rootfs is not None:
+                self._supervisor.memory_volumes[sandbox.pod] = [sandbox.rootfs.path, *sandbox.tmpfs]
+        return {"ok": True}
+
+    def _do_network(self, request: protocol.PodRequest) -> protocol.Reply:
+        for fd, kind in self._sandboxes[request["pod"]].namespaces:
+            if kind == syscalls.CLONE_NEWNET:
+                return {"ok": True, "given": [os.dup(fd)]}
+        raise FileNotFoundError(errno.ENOENT, "the pod has no network namespace")
+
+    def _do_file(self, request: protocol.FileRequest) -> protocol.Reply:
+        sandbox = self._sandboxes.get(request["pod"])
+        if sandbox is None or sandbox.rootfs is None or request["path"] not in sandbox.rootfs.files:
+            return {"ok": True}
+        return {"ok": True, "given": [sandbox.rootfs.open_file(request["path"])]}
+
+    def _do_dns(self, request: protocol.DnsRequest) -> protocol.Reply:
+        return {"ok": True, "given": dns_sockets.bind(self._dns_sockets, request["host"])}
+
+    def _do_close(self, request: protocol.ReceivedClose) -> protocol.Reply | None:
+        pod = request["pod"]
+        if pod not in self._sandboxes:
+            return {"ok": True}
+        for process in self._supervisor.processes.values():
+            if process.pod == pod and not process.ended:
+                self._supervisor.kill(process)
+                self._standby.prepare_early()
+        self._closing[pod] = request["id"]
+        self._close_sandbox_if_empty(pod)
+        return None
+
+    def _do_start(self, request: protocol.ReceivedStart) -> None:
+        processes = self._supervisor.processes
+        if request["container"] in processes:
+            raise FileExistsError(errno.EEXIST, f"container {request['container']} has been started already")
+        sandbox = self._sandboxes[request["pod"]]
+        if sandbox.lease_over:
+            raise PermissionError(errno.EPERM, "the pod's lease is over: it may run elsewhere by now")
+        target = request["beside"]
+        if target and (target not in processes or processes[target].wait_status is not None):
+            raise ProcessLookupError(errno.ESRCH, f"the target container does not run: {target}")
+        config = defaults.container_config(request)
+        self._add(self._forker.start(sandbox, config, processes[target] if target else None))
+        self._supervisor.limit_memory(group_of(request["container"]), request["limits"].get("memory", 0))
+
+    def _do_execute(self, request: protocol.ReceivedExecute) -> None:
+        container = self._supervisor.processes[request["container"]]
+        if container.wait_status is not None:
+            raise ProcessLookupError(errno.ESRCH, f"container {container.id} has ended")
+        self._add(self._forker.execute(self._sandboxes[container.pod], container, request))
+
+    def _add(self, process: SpawnedProcess) -> None:
+        self._standby.note_start()
+        self._supervisor.add(process)
+
+    def _do_attach(self, request: protocol.ContainerRequest) -> protocol.Reply:
+        return {"ok": True, "given": self._supervisor.processes[request["container"]].attach()}
+
+    def _do_end_input(self, request: protocol.ContainerRequest) -> protocol.Reply:
+        self._supervisor.processes[request["container"]].close_stdin()
+        return {"ok": True}
+
+    def _do_hang_up(self, request: protocol.HangUpRequest) -> protocol.Reply:
+        process = self._supervisor.processes.get(request["command"])
+        if process is not None:
+            self._supervisor.hang_up(process)
+        return {"ok": True}
+
+    def _do_signal(self, request: protocol.SignalRequest) -> protocol.Reply:
+        process = self._supervisor.processes[request["container"]]
+        if process.wait_status is None:
+            self._supervisor.stop(process, request["signal"])
+        return {"ok": True}
+
+    def _do_kill(self, request: protocol.ContainerRequest) -> protocol.Reply:
+        process = self._supervisor.processes[request["container"]]
+        if not process.ended:
+            self._supervisor.kill(process)
+        return {"ok": True}
+
+    def _do_limit(self, request: protocol.LimitRequest) -> protocol.Reply:
+        group = group_of(request["name"])
+        memory_limit = request["limits"].get("memory", 0)
+        self._supervisor.check_memory(group, memory_limit)
+        self._forker.cgroups.limit(group, request["limits"])
+        self._supervisor.limit_memory(group, memory_limit)
+        return {"ok": True}
+
+    def _do_stats(self, request: protocol.StatsOptions) -> protocol.StatsReply:
+        pod = request["pod"]
+        processes = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
+        cgroups = self._forker.cgroups
+        usage = usage_of(processes, cgroups)
+        return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
+
+    def _do_remember(self, request: protocol.RememberRequest) -> protocol.Reply:
+        """Stores a checkpoint, and in the same step forgets the exits that it includes."""
+        self._checkpoints[request["pod"]] = request["blob"]
+        for name in request["settled"]:
+            self._do_acknowledge({"container": name})
+        return {"ok": True}
+
+    def _do_acknowledge(self, request: protocol.ContainerRequest) -> protocol.Reply:
+        """Forgets a container's exit."""
+        process = self._supervisor.processes.get(request["container"])
+        if process is not None and process.ended:
+            del self._supervisor.processes[process.id]
+        return {"ok": True}
+
+    def _do_forget(self, request: protocol.PodRequest) -> protocol.Reply:
+        self._checkpoints.pop(request["pod"], None)
+        return {"ok": True}
+
+    def _do_bequeath(self, request: protocol.DeathNoticeRequest) -> protocol.DeathNoticeReply:
+        """Sets the call that informs a master if the agent dies."""
+        hold_s = request["stays_s"]
+        call = request["words"].encode("latin-1")
+        self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
+        return {"ok": True, "stays": hold_s > 0}
+
+    def _do_lease(self, request: protocol.LeaseRequest) -> protocol.Reply:
+        self._lease_ns = request["until_ns"]
+        return {"ok": True}
+
+    def _do_listen(self, request: protocol.ListenRequest) -> protocol.Reply:
+        fd = node_port_sockets.listen(self._node_port_sockets, request["host"], request["port"])
+        return {"ok": True, "given": [fd]}
+
+    def _do_keep_listening(self, request: protocol.KeepListeningRequest) -> protocol.Reply:
+        names = [node_port_sockets.name_of(host, port) for host, port in request["places"]]
+        node_port_sockets.close_others(self._node_port_sockets, names)
+        return {"ok": True}
+
+    def _do_list(self, request: protocol.ListOptions) -> protocol.ListReply:
+        """Returns everything that an agent needs in order to take over from an earlier one."""
+        node = self._forker.node_rootfs
+        cgroups = self._forker.cgroups
+        processes = self._supervisor.processes.values()
+        if node is not None and request["agent"]:
+            self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
+        why_no_users = "this node's agent has no namespaces"
+        if node is not None and request["try_users"]:
+            why_no_users = why_unavailable(node.directory, node.data_directory)
+        return {
+            "ok": True,
+            "isolated": self.is_isolated,
+            "confines": self.is_isolated,
+            "apparmor": True,
+            "propagates": True,
+            "why_no_users": why_no_users,
+            "read_only": node.why_no_overlay if node is not None else "",
+            "stacks_layers": node is not None and bool(node.image_options),
+            "groups": cgroups.version,
+            "groups_missing": cgroups.missing,
+            "groups_lacking": cgroups.missing_controllers,
+            # The spawner's root directory and mount namespace, because volumes are mounted only there.
+            "given": [os.open(path, os.O_PATH) for path in ("/", "/proc/self/ns/mnt") if node is not None],
+            "pods": list(self._sandboxes),
+            "records": self._checkpoints,
+            "lease_ns": self._lease_ns,
+            "containers": [
+                each.describe() for each in processes if not each.parent_container and each.failure is None
+            ],
+        }
+
+    def _do_version(self, request: protocol.Envelope) -> protocol.VersionReply:
+        return {"ok": True, "build": self.build}
+
+    def _do_renew(self, request: protocol.RenewRequest) -> None:
+        """Executes another version of this code, newer or older. The agent then connects again.
+
+        Raises: OSError, TypeError.
+        """
+        self._forker.undo_preparation()
+        self._stale_mounts.close()
+        try:
+            reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
+        finally:
+            # Only reached if the upgrade has failed. `undo_preparation` has ended the guard.
+            self._supervisor.guard_containers()
+
+    def _do_shutdown(self, request: protocol.Envelope) -> protocol.Reply:
+        self._supervisor.stop_all()
+        return {"ok": True}
+
+
+def _error_reply(error: Exception) -> protocol.ErrorReply:
+    number = error.errno if isinstance(error, OSError) else 0
+    text = f"no such container or pod: {error}" if isinstance(error, KeyError) else str(error)
+    return {"ok": False, "errno": number or 0, "error": text, "stage": "prepare"}
+
+
+# Every class that may occur in the state that is handed over at an upgrade.
+STATE_CLASSES = (
+    Capture, Cgroups, DeathNotice, Forker, RotatingLogFile, NodeRootfs, PidNamespaces, PodRootfs,
+    SpawnedProcess, Sandbox, Spawner, UserNamespace,
+)  # fmt: skip

@@ -1,0 +1,30 @@
+"""The sockets of the node's DNS server, which runs in the agent.
+
+The spawner, a process that outlives the agent, holds them, so that queries wait while the agent restarts.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+
+
+def bind(sockets: dict[str, list[int]], host: str) -> list[int]:
+    """Returns new descriptors of a UDP socket and a listening TCP socket, on free ports of `host`.
+
+    The sockets are kept in `sockets` for the next call, and those of any other host are closed.
+
+    Raises: OSError.
+    """
+    if host not in sockets:
+        while sockets:
+            close_all(sockets.popitem()[1])
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        with socket.socket(family, socket.SOCK_DGRAM) as udp, socket.socket(family) as tcp:
+            udp.bind((host, 0))
+            tcp.bind((host, 0))
+            tcp.listen()
+            sockets[host] = [udp.detach(), tcp.detach()]
+    return [os.dup(fd) for fd in sockets[host]]

@@ -1,0 +1,35 @@
+"""Finds the pods to kill when the node's lease expires. The spawner does this with or without an agent.
+
+The lease is the time until which the masters promise not to start this node's pods elsewhere. It only
+concerns "leased" pods, which must never run twice.
+"""
+
+import time
+from collections.abc import Iterable
+
+from orchestra_agent.runtime.spawner.containers.sandbox import Sandbox
+
+# CLOCK_BOOTTIME advances while the machine is suspended, but no timeout of epoll does. So the lease is
+# checked this often while a leased pod runs.
+_CHECK_S = 1.0
+
+
+def remaining_s(until_ns: int) -> float:
+    """Returns the seconds until CLOCK_BOOTTIME reaches `until_ns`."""
+    return (until_ns - time.clock_gettime_ns(time.CLOCK_BOOTTIME)) / 1e9
+
+
+def timeouts(sandboxes: Iterable[Sandbox], until_ns: int) -> list[float]:
+    """Returns the seconds until `expire` has to be called, or an empty list if no pod needs the lease."""
+    needed = any(sandbox.leased and not sandbox.lease_over for sandbox in sandboxes)
+    return [min(_CHECK_S, remaining_s(until_ns))] if needed else []
+
+
+def expire(sandboxes: Iterable[Sandbox], until_ns: int) -> set[str]:
+    """If the lease has expired, marks the leased sandboxes, and returns the uids of the newly marked pods."""
+    leased = [sandbox for sandbox in sandboxes if sandbox.leased and not sandbox.lease_over]
+    if not leased or remaining_s(until_ns) > 0:
+        return set()
+    for sandbox in leased:
+        sandbox.lease_over = True
+    return {sandbox.pod for sandbox in leased}

@@ -1,0 +1,144 @@
+"""Enforces containers' memory limits where the kernel has no memory controller, as on a Raspberry Pi.
+
+The spawner's supervisor measures what a container's processes use, and kills a container that is over its
+limit as the OOM killer would. It counts what the kernel cannot drop: anonymous memory, shared memory and
+swap. It does not count cached files, or addresses that are only reserved.
+
+Reading every process is too slow to do often. So the machine's total is polled, and the processes are only
+measured when that total has grown by enough to take a container over its limit.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+
+# The time between two readings of the machine's total.
+_POLL_S = 0.2
+# The longest time between two measurements. The total stays the same if one process takes what another frees.
+_MEASURE_S = 5.0
+# The smallest growth of the total, in bytes, that causes a measurement. Otherwise a container that stays just
+# below its limit would cause one at every change.
+_GROWTH_MIN = 4 << 20
+
+
+def _sum_fields(text: str, *names: str) -> int:
+    """Returns the sum of these fields in lines such as `Name: 12 kB`. The first line is not searched."""
+    kibibytes = 0
+    for name in names:
+        rest = text.partition(f"\n{name}:")[2]
+        if rest:
+            kibibytes += int(rest.split(None, 1)[0])
+    return kibibytes << 10
+
+
+def _usage_by_rss(pid: int) -> tuple[int, int]:
+    """Returns a process's (private, shared) bytes by RSS. This is fast, but counts shared pages in full."""
+    text = cgroupfs.read(f"/proc/{pid}/status")
+    return _sum_fields(text, "RssAnon", "VmSwap"), _sum_fields(text, "RssShmem")
+
+
+def _usage_by_pss(pid: int) -> tuple[int, int]:
+    """Returns a process's (private, shared) bytes by PSS. This is exact, but the kernel walks every page."""
+    text = cgroupfs.read(f"/proc/{pid}/smaps_rollup")
+    if "Pss_Anon" not in text:
+        # An ordinary user cannot read that file of a process that forbids tracing.
+        return _usage_by_rss(pid)
+    return _sum_fields(text, "Pss_Anon", "SwapPss"), _sum_fields(text, "Pss_Shmem")
+
+
+def _volume_bytes(volume: str) -> int:
+    """Returns the bytes that are in use in the file system at this mount point, or 0 if it is gone."""
+    if not os.path.ismount(volume):
+        return 0
+    try:
+        status = os.statvfs(volume)
+    except OSError:
+        return 0
+    return (status.f_blocks - status.f_bfree) * status.f_frsize
+
+
+def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = ()) -> int:
+    """Returns the bytes that these lists of pids and these tmpfs volumes use.
+
+    A result within the limit may be too high, because the exact measurement is then skipped.
+    """
+    pids = [pid for each in members for pid in each]
+    files = sum(map(_volume_bytes, volumes))
+    for measure in (_usage_by_rss, _usage_by_pss):
+        sizes = [measure(pid) for pid in pids]
+        # The shared memory of processes may be those files, which must not count twice.
+        used = sum(private for private, _ in sizes) + max(files, sum(shared for _, shared in sizes))
+        if used <= limit:
+            break
+    return used
+
+
+def processes_in(group: str, members: Mapping[SpawnedProcess, list[int]]) -> dict[SpawnedProcess, list[int]]:
+    """Selects the containers that are in this cgroup, which is a pod's or a container's."""
+    return {process: pids for process, pids in members.items() if group in (process.pod, process.group)}
+
+
+class MemoryWatch:
+    """Decides when to measure, and which containers to kill."""
+
+    def __init__(self) -> None:
+        # When to read the machine's total next, and when to measure at the latest, by the monotonic clock.
+        self._poll_at = 0.0
+        self._measure_at = 0.0
+        # The machine's lowest total since the last measurement, in bytes.
+        self._lowest_total = 0
+        # By how many bytes the total may exceed that value before a container could be over its limit.
+        self._headroom = 0
+
+    def timeouts(self, limits: Mapping[str, int]) -> list[float]:
+        """Returns the seconds until `over_limit` has to be called, or an empty list without limits."""
+        return [self._poll_at - time.monotonic()] if limits else []
+
+    def measure_soon(self) -> None:
+        """Forgets the last measurement, because there is a new container or a new limit."""
+        self._measure_at = 0.0
+
+    def over_limit(
+        self,
+        limits: Mapping[str, int],
+        volumes: Mapping[str, list[str]],
+        members: Callable[[], Mapping[SpawnedProcess, list[int]]],
+    ) -> Iterable[SpawnedProcess]:
+        """Returns the containers to kill.
+
+        `limits` has bytes by the cgroup name of a pod or container, and `volumes` has each pod's tmpfs
+        mounts. `members` returns the pids of each container.
+        """
+        now = time.monotonic()
+        if not limits or now < self._poll_at:
+            return ()
+        self._poll_at = now + _POLL_S
+        total = _sum_fields(cgroupfs.read("/proc/meminfo"), "AnonPages", "Shmem")
+        self._lowest_total = min(self._lowest_total, total)
+        if now < self._measure_at and total - self._lowest_total <= self._headroom:
+            return ()
+        candidates = dict(members())
+        victims = []
+        headroom = max(limits.values())
+        # Containers sort before their pod, which may be within its limit once one of them is killed.
+        for group, limit in sorted(limits.items(), reverse=True):
+            in_group = processes_in(group, candidates)
+            used = used_by(in_group.values(), limit, volumes.get(group, ()))
+            headroom = min(headroom, limit - used)
+            if used > limit and in_group:
+                victims.append(_oom_victim(in_group, limit))
+                del candidates[victims[-1]]
+        self._lowest_total = total
+        self._headroom = max(headroom, _GROWTH_MIN)
+        self._measure_at = now + _MEASURE_S
+        return victims
+
+
+def _oom_victim(members: Mapping[SpawnedProcess, list[int]], limit: int) -> SpawnedProcess:
+    """Returns the container that the OOM killer would choose. Source: the kernel's oom_badness."""
+    return max(members, key=lambda each: used_by([members[each]], limit) + each.oom_score * limit // 1000)

@@ -1,0 +1,89 @@
+"""Upgrades the spawner, the parent of all containers, in place: its process executes another version's code.
+
+execve(2) keeps the process, and with it its children, namespaces and file descriptors, so containers notice
+nothing. The spawner's state is passed as text (see `state`) in a memfd.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+
+from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
+
+# The spawner ignores these, because a stray signal must not end every container. `daemon` handles SIGTERM.
+IGNORED_SIGNALS = (
+    signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM, signal.SIGUSR1, signal.SIGUSR2,
+    signal.SIGVTALRM, signal.SIGPROF, signal.SIGIO, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
+)  # fmt: skip
+# The timeout for the trial run of the new version.
+_REHEARSAL_S = 20.0
+_CHUNK = 1 << 20
+
+
+def reexec(program: list[str], state: str, own: set[int]) -> None:
+    """Executes another version's command line in this process. The descriptors in `own` are not passed on.
+
+    A child process first checks that the other version can read the state. This function never returns.
+    Raises: OSError with the reason, and the old version then keeps running.
+    """
+    state_fd = syscalls.memfd_create("orchestra-spawner-state")
+    try:
+        data = memoryview(state.encode())
+        while data:
+            data = data[os.write(state_fd, data[:_CHUNK]) :]
+        inherited = [fd for fd in open_descriptors() if fd not in own]
+        _rehearse([*program, "rehearse", str(state_fd)], inherited)
+        for fd in inherited:
+            os.set_inheritable(fd, True)
+        # execve resets handlers to the default, which would end the process; ignored signals stay ignored.
+        handlers = {
+            number: signal.signal(number, signal.SIG_IGN) for number in (*IGNORED_SIGNALS, signal.SIGTERM)
+        }
+        try:
+            sys.stdout.flush()
+            os.execv(program[0], [*program, "resume", str(state_fd)])
+        finally:
+            for fd in inherited:
+                os.set_inheritable(fd, False)
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+    finally:
+        os.close(state_fd)
+
+
+def _rehearse(program: list[str], inherited: list[int]) -> None:
+    """Tries the new code in a child process, before the spawner replaces itself with it.
+
+    Raises: OSError when the program fails, or takes longer than 20 s.
+    """
+    pid = os.fork()
+    if pid == 0:
+        try:
+            for fd in inherited:
+                os.set_inheritable(fd, True)
+            os.execv(program[0], program)
+        finally:
+            os._exit(127)
+    pidfd = syscalls.pidfd_open(pid)
+    try:
+        import select
+
+        if not select.select([pidfd], [], [], _REHEARSAL_S)[0]:
+            os.kill(pid, signal.SIGKILL)
+        _, status = os.waitpid(pid, 0)
+    finally:
+        os.close(pidfd)
+    if status:
+        raise OSError(8, f"the newer spawner cannot take over (it ended with {status}): see spawner.log")
+
+
+def read_state(fd: int) -> str:
+    """Returns the state that the previous version has written to this file descriptor."""
+    os.lseek(fd, 0, os.SEEK_SET)
+    pieces = []
+    while piece := os.read(fd, _CHUNK):
+        pieces.append(piece)
+    return b"".join(pieces).decode()

@@ -1,0 +1,75 @@
+"""Unmounts the spawner's copies of file systems that the node has unmounted.
+
+The spawner, the parent of all containers, has its own mount namespace. Where the machine's mounts are
+private, as without systemd, `umount` does not reach it. Its copy would keep the disk in use, and unsafe to
+unplug.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import sys
+
+from orchestra_agent.runtime.spawner import own_program
+from orchestra_agent.runtime.spawner.containers.prefork import PreforkedProcesses
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
+from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
+from orchestra_agent.runtime.spawner.server.poller import Poller
+
+
+class StaleMounts:
+    """Watches the agent's mount table, which is the node's."""
+
+    def __init__(self, poller: Poller) -> None:
+        self._poller = poller
+        # A descriptor of the agent's mountinfo, or -1. It still works after that agent has exited.
+        self._mountinfo = -1
+
+    def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
+        """Begins to watch. `agent` is the agent's directory in /proc. Raises: OSError."""
+
+        def changed() -> None:
+            mounts_before = node.host_mounts
+            has_detached = self._detach_stale(node.data_directory)
+            node.read_mounts()
+            # Processes that were forked in advance have copies too. They are only ended for a relevant
+            # change, because a runc on the same machine changes the mount table at each of its starts.
+            if has_detached or mounts_before != node.host_mounts:
+                preforked.end()
+
+        self.close()
+        self._mountinfo = os.open(f"{agent}/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
+        self._poller.watch(self._mountinfo, changed, select.EPOLLPRI)
+        changed()
+
+    def close(self) -> None:
+        """Stops watching."""
+        if self._mountinfo >= 0:
+            self._poller.forget(self._mountinfo)
+            os.close(self._mountinfo)
+            self._mountinfo = -1
+
+    def _detach_stale(self, data_directory: str) -> bool:
+        """Detaches the mounts that the node no longer has. Returns whether there were any."""
+        before = mountinfo.read()
+        node_mounts = {(each.device, each.root, each.point) for each in mountinfo.read(self._mountinfo)}
+        # The spawner's own mounts stay, and so do those that contain a path that it needs.
+        own = (f"{data_directory}/spawner/", f"{data_directory}/pods/", "/proc/", "/sys/")
+        needed = [f"{path}/" for path in (data_directory, own_program.path(), sys.prefix, __file__, "/dev")]
+        stale = [
+            each
+            for each in before
+            if (each.device, each.root, each.point) not in node_mounts
+            and not f"{each.point}/".startswith(own)
+            and not any(path.startswith(f"{each.point.rstrip('/')}/") for path in needed)
+        ]
+        # On a machine that shares its mounts, the kernel may have detached one between the two readings.
+        remaining_ids = {each.id for each in mountinfo.read()} if stale else set()
+        for each in reversed(stale):
+            if each.id in remaining_ids:
+                # This fails for a mount that was detached together with one above it.
+                with contextlib.suppress(OSError):
+                    syscalls.unmount(each.point)
+        return bool(stale)

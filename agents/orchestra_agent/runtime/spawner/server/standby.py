@@ -1,0 +1,74 @@
+"""Makes the spawner prepare the next container while starts are frequent, and free memory once they stop.
+
+To prepare is to fork a process and to create namespaces in advance (see `Forker.prepare_next`). The spawner's
+event loop in `daemon` reports what happens, and asks what is due.
+"""
+
+from __future__ import annotations
+
+import time
+
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
+
+# The time from the last start until memory is freed. Most of the spawner's code is only needed for starts.
+_IDLE_S = 10.0
+# The time from killing the preforked processes until code pages are released: reaping them uses some pages.
+_REAP_S = 0.1
+# The time from a container's start until the next is prepared: a fork would slow the program's first moments.
+_SETTLE_S = 0.01
+
+
+class Standby:
+    """Decides when the spawner prepares for the next start, and when it frees memory instead."""
+
+    def __init__(self) -> None:
+        # When to prepare, by the monotonic clock; 0 if there is nothing to prepare.
+        self._due_at = 0.0
+        # When to free memory, by the monotonic clock; 0 once that is done.
+        self._idle_at = time.monotonic() + _IDLE_S
+
+    @property
+    def is_due(self) -> bool:
+        """Whether it is time to call `prepare`."""
+        return 0 < self._due_at <= time.monotonic()
+
+    def note_start(self) -> None:
+        """Restarts the idle timer, because a process was started."""
+        self._idle_at = time.monotonic() + _IDLE_S
+
+    def expect_start(self) -> None:
+        """Makes preparation due now, because a pod's first container is about to start."""
+        self.note_start()
+        self._due_at = time.monotonic()
+
+    def expect_more(self) -> None:
+        """Makes preparation due soon, because a container has started and more are likely to follow."""
+        self.note_start()
+        self._due_at = self._due_at or time.monotonic() + _SETTLE_S
+
+    def prepare_early(self) -> None:
+        """Makes a pending preparation due now, because the spawner is idle while a killed pod exits."""
+        self._due_at = min(self._due_at, time.monotonic())
+
+    def prepare(self, forker: Forker) -> None:
+        """Does in advance what the next container needs."""
+        self._due_at = 0.0
+        forker.prepare_next()
+
+    def timeouts(self) -> list[float]:
+        """Returns the seconds until `prepare` and `free_when_idle` have something to do."""
+        return [moment - time.monotonic() for moment in (self._due_at, self._idle_at) if moment]
+
+    def free_when_idle(self, forker: Forker) -> None:
+        """After 10 s without a start: undoes what was prepared, then releases code pages."""
+        if not self._idle_at or self._idle_at > time.monotonic():
+            return
+        forker.unstarted.clear()
+        forker.spare_namespaces.close()
+        if forker.preforked.has_any:
+            forker.preforked.end()
+            self._idle_at = time.monotonic() + _REAP_S
+        else:
+            self._idle_at = 0.0
+            release_code_pages()

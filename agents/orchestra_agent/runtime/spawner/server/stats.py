@@ -1,0 +1,31 @@
+"""Measures the resources that containers and pods use: by their cgroups, or by adding up their processes."""
+
+from collections.abc import Iterable
+
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
+from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups
+from orchestra_agent.runtime.spawner.linux import process_tags
+
+# [cpu milliseconds, bytes of memory, processes].
+Usage = list[int]
+
+
+def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str, Usage]:
+    """Returns the usage by container. With cgroups also by pod, which includes its volumes in memory."""
+    running = [process for process in processes if not process.parent_container and not process.ended]
+    if cgroups.measures_usage:
+        by_group = {process.id: list(cgroups.usage(process.group)) for process in running}
+        for pod in {process.pod for process in running}:
+            by_group[pod] = list(cgroups.usage(pod))
+        return by_group
+    # Without cgroups, a container's processes are recognized by a mark that they inherit (see
+    # `process_tags`).
+    containers = {process_tags.mark_of(process.tag): process.id for process in running}
+    usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
+    pause_pids = {process.pause_pid for process in running}
+    for pid, mark in process_tags.tagged_processes():
+        if mark in containers and pid not in pause_pids:
+            total = usage[containers[mark]]
+            for index, value in enumerate(process_tags.usage(pid)):
+                total[index] += value
+    return usage

@@ -1,0 +1,57 @@
+"""Finds out whether a container's PID 1 has a handler for its stop signal.
+
+The kernel drops a signal for which PID 1 has no handler, so under containerd such a program runs until its
+grace period is over. The spawner's supervisor kills it earlier. /proc cannot answer the question: tini and
+systemd wait for blocked signals, and Node.js has a handler that only raises the signal again. So the spawner
+traces the process, because a tracer sees each signal that the kernel is about to drop.
+
+Source: pid_namespaces(7); ptrace(2), "Signal-delivery-stop".
+"""
+
+import contextlib
+import os
+import signal
+
+from orchestra_agent.runtime.spawner.linux import syscalls
+
+_PTRACE_CONT = 7
+_PTRACE_DETACH = 17
+_PTRACE_SEIZE = 0x4206
+# These signals do not kill PID 1 while it is traced, so it would repeat the faulty instruction forever.
+_FAULTS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP, signal.SIGSYS)
+
+# The results of `deliver_signal`: the program's handler gets the stop signal, the kernel drops the stop
+# signal, or the signal was another one.
+HANDLED = "handled"
+DROPPED = "dropped"
+OTHER = "other"
+
+
+def start_tracing(pid: int) -> None:
+    """Traces a process, so that waitpid(2) reports each of its signals, for `deliver_signal`."""
+    # This fails if a debugger traces it already, or if the node forbids tracing. The process then gets its
+    # whole grace period, as under containerd.
+    with contextlib.suppress(OSError):
+        syscalls.ptrace(_PTRACE_SEIZE, pid, 0)
+
+
+def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
+    """Resumes a traced process that waitpid(2) has reported as stopped. Returns HANDLED, DROPPED or OTHER."""
+    # Bits above the signal's number mean that job control has stopped it, and there is no signal to deliver.
+    number = 0 if status >> 16 else os.WSTOPSIG(status)
+    if number != stop_signal:
+        outcome = OTHER
+    else:
+        outcome = HANDLED if _has_action(pid, number) else DROPPED
+    stops_tracing = outcome == DROPPED or not number or number in _FAULTS
+    # The process may have been killed meanwhile.
+    with contextlib.suppress(ProcessLookupError):
+        syscalls.ptrace(_PTRACE_DETACH if stops_tracing else _PTRACE_CONT, pid, number)
+    return outcome
+
+
+def _has_action(pid: int, number: int) -> bool:
+    """Whether a child of this process catches or ignores a signal."""
+    with open(f"/proc/{pid}/status", "rb") as lines:
+        masks = [int(line[7:], 16) for line in lines if line.startswith((b"SigIgn:", b"SigCgt:"))]
+    return any(mask >> (number - 1) & 1 for mask in masks)

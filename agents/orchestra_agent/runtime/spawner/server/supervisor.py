@@ -1,0 +1,435 @@
+"""Watches every process that the spawner has forked until it has ended: its output, its exit, its children.
+
+The spawner is the parent of all containers, and its event loop in `daemon` calls this module. A process is a
+container's main process, or a "command" that is executed in a container (a probe, a hook or `kubectl exec`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable
+
+from orchestra_agent.runtime.spawner.containers import stdio
+from orchestra_agent.runtime.spawner.containers.forker import Forker
+from orchestra_agent.runtime.spawner.containers.log_capture import Capture
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
+from orchestra_agent.runtime.spawner.linux import process_tags
+from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+from orchestra_agent.runtime.spawner.server import memory_limits, stop_signals
+from orchestra_agent.runtime.spawner.server.connection import AgentLink
+from orchestra_agent.runtime.spawner.server.poller import Poller
+from orchestra_agent.runtime.spawner.state import StatePart
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import ClassVar
+
+    from orchestra_agent.runtime.spawner import protocol
+
+# How often to check whether a killed container's processes are gone. The pause doubles up to the maximum.
+RECHECK_S = 0.005
+_RECHECK_MAX_S = 0.5
+# How long a command may take to end after its client has disconnected.
+_HANG_UP_MS = 2000
+# Programs that only wait, and so need no grace period. A script often ends with one.
+_IDLE_PROGRAMS = ("sleep", "tail")
+# How long PID 1 may keep running after its handler has raised the stop signal again in order to die of it.
+_RAISED_AGAIN_S = 0.5
+
+
+class ProcessSupervisor(StatePart):
+    """Supervises containers and the commands in them, and reports their starts and exits to the agent.
+
+    A container has ended when its main process is reaped, every other process is gone and its output is
+    written.
+    """
+
+    # How this object is handed over at an upgrade of the spawner (see `state`).
+    TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
+    STATE_FIELDS: ClassVar = {
+        "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
+    }  # fmt: skip
+
+    def __init__(
+        self,
+        poller: Poller,
+        agent: AgentLink,
+        forker: Forker,
+        on_start: Callable[[], None],
+        on_end: Callable[[str], None],
+    ) -> None:
+        self._poller = poller
+        self._agent = agent
+        self._forker = forker
+        # Called when the program of a container with its own PID namespace has started.
+        self._on_start = on_start
+        # Called with the pod's uid when a container has ended.
+        self._on_end = on_end
+        # By id. An ended container stays until the agent has recorded its exit, or its sandbox is closed.
+        self.processes: dict[str, SpawnedProcess] = {}
+        # By the pid of each main process, command and pause process that is not reaped yet.
+        self._by_pid: dict[int, SpawnedProcess] = {}
+        # The ids of the processes that are reaped but have not ended.
+        self._ending: set[str] = set()
+        # When `check_ending` next does its work, by the monotonic clock, and the pause after that.
+        self._check_at = 0.0
+        self._recheck_s = RECHECK_S
+        # Containers whose PID 1 still runs only because the kernel has dropped its stop signal. The key is
+        # the id, and the value is the time from which it may be killed, by the monotonic clock.
+        self._dropped_stop_signals: dict[str, float] = {}
+        # Whether everything is being killed, so that the spawner can exit.
+        self.is_stopping = False
+        # Memory limits that no cgroup enforces, in bytes by the cgroup name of a pod or a container.
+        self._memory_limits: dict[str, int] = {}
+        # By pod, the mount points of its file systems in memory, which count towards its limit.
+        self.memory_volumes: dict[str, list[str]] = {}
+        self._memory = memory_limits.MemoryWatch()
+
+    @property
+    def all_ended(self) -> bool:
+        """Whether no container or command runs."""
+        return all(process.ended for process in self.processes.values())
+
+    def add(self, process: SpawnedProcess) -> None:
+        """Watches a new process."""
+        self.processes[process.id] = process
+        self._by_pid[process.pid] = process
+        if process.pause_pid:
+            self._by_pid[process.pause_pid] = process
+        self._watch(process)
+
+    def resume(self) -> None:
+        """Watches the processes that were started before an upgrade of the spawner."""
+        for process in self.processes.values():
+            self._watch(process)
+        self.guard_containers()
+
+    def guard_containers(self) -> None:
+        """Starts the guard, which kills containers if the spawner dies, if a running container needs it."""
+        if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
+            try:
+                self._forker.start_guard()
+            except OSError as error:
+                # An exception would end the spawner, and with it every container.
+                print(f"cannot start the guard: {error}", file=sys.stderr, flush=True)
+
+    def _watch(self, process: SpawnedProcess) -> None:
+        if process.status_fd >= 0:
+            self._poller.watch(process.status_fd, lambda: self._read_status(process))
+        if process.output_fd >= 0:
+            self._poller.watch(process.output_fd, lambda: self._read_output(process))
+        for capture in process.captures:
+            self._watch_log(capture)
+
+    def _watch_log(self, capture: Capture) -> None:
+        self._poller.watch(capture.fd, lambda: self._read_log(capture))
+
+    def _read_status(self, process: SpawnedProcess) -> None:
+        """Replies to the agent once the program runs, or could not be run."""
+        try:
+            process.failure = process.read_failure()
+        except BlockingIOError:
+            return
+        self._poller.forget(process.status_fd)
+        os.close(process.status_fd)
+        process.status_fd = -1
+        if process.terminal_socket >= 0:
+            process.capture(*stdio.receive_terminal(process.terminal_socket))
+            process.terminal_socket = -1
+            self._watch(process)
+        client_fds, process.client_fds = process.client_fds, []
+        if process.failure is not None:
+            error: protocol.ProcessErrorReply = {
+                "ok": False, "container": "" if process.parent_container else process.id, "pod": process.pod,
+                "started_ns": process.started_ns, "stage": process.failure["stage"],
+                "errno": process.failure["errno"], "error": process.failure["error"],
+            }  # fmt: skip
+            self._agent.send_reply(process.request_id, error)
+            close_all(client_fds)
+        elif process.interactive:
+            running: protocol.ExecuteStreamingReply = {"ok": True, "command": process.id, "given": client_fds}
+            self._agent.send_reply(process.request_id, running)
+        elif not process.parent_container:
+            started: protocol.StartReply = {
+                "ok": True, "pid": process.pid, "started_ns": process.started_ns, "user": process.user,
+            }  # fmt: skip
+            self._agent.send_reply(process.request_id, started)
+            if process.has_pid_namespace:
+                self._on_start()
+
+    def _read_log(self, capture: Capture) -> None:
+        is_open = capture.read()
+        if is_open or os.isatty(capture.fd):
+            # A terminal may be opened again: systemd closes /dev/console after each message.
+            self._poller.set_edge_triggered(capture.fd, not is_open)
+        else:
+            self._poller.forget(capture.fd)
+
+    def _read_output(self, process: SpawnedProcess) -> None:
+        if not process.read_output():
+            self._poller.forget(process.output_fd)
+
+    # -- stopping and exits ----------------------------------------------------------------------
+
+    def stop(self, process: SpawnedProcess, number: int) -> None:
+        """Sends a container's main process its stop signal."""
+        if process.is_pid_1:
+            stop_signals.start_tracing(process.pid)
+        os.kill(process.pid, number)
+        process.signalled = True
+        process.stop_signal = number
+
+    def _on_traced_signal(self, process: SpawnedProcess, status: int) -> None:
+        """Handles a signal that a traced PID 1 is about to receive (see `stop_signals`)."""
+        outcome = stop_signals.deliver_signal(process.pid, status, process.stop_signal)
+        if outcome == stop_signals.HANDLED:
+            process.has_handled_stop = True
+        elif outcome == stop_signals.DROPPED:
+            delay_s = _RAISED_AGAIN_S if process.has_handled_stop else 0.0
+            self._dropped_stop_signals[process.id] = time.monotonic() + delay_s
+
+    def _kill_after_dropped_signals(self) -> None:
+        """Kills each PID 1 whose stop signal was dropped, once no other process needs the grace period."""
+        for name, due in list(self._dropped_stop_signals.items()):
+            process = self.processes.get(name)
+            if process is None or process.killed or process.wait_status is not None:
+                del self._dropped_stop_signals[name]
+            elif due <= time.monotonic() and not self._has_other_active_processes(process):
+                process.killed_for_stop = True
+                self.kill(process)
+
+    def reap(self, wake_fd: int) -> None:
+        """Reaps every child that has exited. `wake_fd` is the pipe of signal.set_wakeup_fd."""
+        with contextlib.suppress(BlockingIOError):
+            while len(os.read(wake_fd, 4096)) == 4096:
+                pass
+        while True:
+            try:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:
+                return
+            if pid == 0:
+                return
+            self._check_at = 0.0
+            self._recheck_s = RECHECK_S
+            if os.WIFSTOPPED(status):
+                self._on_traced_signal(self._by_pid[pid], status)
+                continue
+            self._forker.reaped(pid)
+            process = self._by_pid.pop(pid, None)
+            if process is not None and process.pause_pid == pid:
+                # PID 1 of a namespace ends last, after everything else in it.
+                process.pause_pid = 0
+            elif process is not None:
+                process.wait_status = status
+                process.exited_ns = time.time_ns()
+                self._ending.add(process.id)
+
+    def timeouts(self) -> list[float]:
+        """Returns the seconds until each time at which `check_ending` or `check_deadlines` has work."""
+        now = time.monotonic()
+        timeouts = [process.deadline - now for process in self.processes.values() if process.deadline]
+        timeouts += self._memory.timeouts(self._memory_limits)
+        if self._ending or self._dropped_stop_signals:
+            timeouts.append(self._check_at - now)
+        elif self.is_stopping:
+            timeouts.append(RECHECK_S)
+        return timeouts
+
+    def check_deadlines(self) -> None:
+        """Kills commands that have run for too long, and containers that use too much memory."""
+        for process in self._memory.over_limit(
+            self._memory_limits, self.memory_volumes, self._limited_containers
+        ):
+            process.oom_killed = True
+            self.kill(process)
+        now = time.monotonic()
+        for process in list(self.processes.values()):
+            if process.deadline and process.deadline <= now and not process.timed_out:
+                process.time_out()
+
+    def check_ending(self) -> None:
+        """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
+        if not (self._ending or self._dropped_stop_signals) or self._check_at > time.monotonic():
+            return
+        # Each check reads all of /proc, and a process that waits for a broken disk may never end.
+        self._check_at = time.monotonic() + self._recheck_s
+        self._recheck_s = min(self._recheck_s * 2, _RECHECK_MAX_S)
+        self._kill_after_dropped_signals()
+        for name in list(self._ending):
+            process = self.processes.get(name)
+            if process is None:
+                self._ending.discard(name)
+                continue
+            if process.status_fd >= 0:
+                self._read_status(process)
+            if process.parent_container:
+                if not process.has_children_to_end():
+                    self._finish_command(process)
+                continue
+            if self._is_in_grace_period(process):
+                continue
+            if process.has_pid_namespace:
+                if process.pause_pid:
+                    process.kill()
+                    continue
+            elif members := self._members(process):
+                for pid in members:
+                    process_tags.kill(pid, process.tag)
+                continue
+            self._finish_container(process)
+
+    def _members(self, process: SpawnedProcess) -> list[int]:
+        """Returns a container's pids: those in its cgroup, or else those that `process_tags` finds."""
+        return self._forker.cgroups.processes(process.group) or process_tags.members(process.tag)
+
+    def _is_in_grace_period(self, process: SpawnedProcess) -> bool:
+        """Whether a container's other processes may keep running after its main process has exited.
+
+        A container ends with its main process, unless the stop signal has killed that: then the others get
+        the rest of the grace period. Under containerd, a shell script is PID 1 and survives SIGTERM, so the
+        server that it has started gets that time. Below a pause process the shell dies, and its server must
+        get it too.
+        """
+        status = process.wait_status
+        if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
+            return False
+        if not os.WIFSIGNALED(status) or os.WTERMSIG(status) != process.stop_signal:
+            return False
+        return self._has_other_active_processes(process)
+
+    def _has_other_active_processes(self, process: SpawnedProcess) -> bool:
+        """Whether a container has a process other than its main one that does more than wait."""
+        # Commands, such as a user's shell from `kubectl exec`, do not count.
+        commands = {
+            command.pid for command in self.processes.values() if command.parent_container == process.id
+        }
+        # A script that has a handler may sleep in it on purpose.
+        idle = () if process.has_handled_stop else _IDLE_PROGRAMS
+        return any(
+            pid != process.pid
+            and process_tags.session_of(pid) not in commands
+            and process_tags.program_of(pid) not in idle
+            for pid in self._members(process)
+        )
+
+    def _finish_container(self, process: SpawnedProcess) -> None:
+        self._ending.discard(process.id)
+        if process.stop_signal:
+            # Other processes may have kept running after the main one.
+            process.exited_ns = time.time_ns()
+        for capture in process.captures:
+            self._poller.forget(capture.fd)
+            capture.drain()
+            capture.close()
+        process.captures.clear()
+        process.close_stdin()
+        if process.log is not None:
+            process.log.close()
+        process.ended = True
+        process.oom_killed |= self._forker.cgroups.finish(process.group)
+        self.limit_memory(process.group, 0)
+        if process.failure is None:
+            self._agent.send_event({"event": "exit", **process.describe()})
+        else:
+            self.processes.pop(process.id, None)
+        if self.is_stopping:
+            self.processes.pop(process.id, None)
+        self._on_end(process.pod)
+
+    def _finish_command(self, process: SpawnedProcess) -> None:
+        self._ending.discard(process.id)
+        self.processes.pop(process.id, None)
+        if process.output_fd >= 0:
+            process.read_output()
+            self._poller.forget(process.output_fd)
+            os.close(process.output_fd)
+        if process.failure is not None:
+            return
+        code, _ = process.exit_code()
+        if process.interactive:
+            self._agent.send_event({"event": "command", "command": process.id, "code": code})
+            return
+        reply: protocol.ExecuteSyncReply = {
+            "ok": True, "code": code, "timed_out": process.timed_out,
+            "output": process.output.decode(errors="replace"),
+        }  # fmt: skip
+        self._agent.send_reply(process.request_id, reply)
+
+    # -- memory limits without a memory controller -----------------------------------------------
+
+    def limit_memory(self, group: str, limit: int) -> None:
+        """Limits a pod or a container to this many bytes, if no cgroup does. 0 removes the limit."""
+        # The limit of the node's own cgroup, whose name is "", is enforced by the agent's evictions instead.
+        if group and limit and "memory" in self._forker.cgroups.missing_controllers:
+            self._memory_limits[group] = limit
+            self._memory.measure_soon()
+        else:
+            self._memory_limits.pop(group, None)
+
+    def check_memory(self, group: str, limit: int) -> None:
+        """Refuses a new limit for which `limit_memory` would kill at once. Raises: OSError with EBUSY."""
+        if limit and "memory" in self._forker.cgroups.missing_controllers:
+            in_group = memory_limits.processes_in(group, self._limited_containers(group))
+            if memory_limits.used_by(in_group.values(), limit) > limit:
+                raise OSError(errno.EBUSY, "more memory is in use")
+
+    def _limited_containers(self, *more_groups: str) -> dict[SpawnedProcess, list[int]]:
+        """Returns the pids of each running container under such a limit, or in one of these cgroups."""
+        groups = {*self._memory_limits, *more_groups}
+        cgroups = self._forker.cgroups
+        running = (
+            each
+            for each in self.processes.values()
+            if not (each.parent_container or each.ended or each.killed)
+        )
+        limited = [each for each in running if each.pod in groups or each.group in groups]
+        if cgroups.version:
+            return {each: cgroups.processes(each.group) for each in limited}
+        tagged: dict[int, list[int]] = {}
+        for pid, mark in process_tags.tagged_processes():
+            tagged.setdefault(mark, []).append(pid)
+        return {each: tagged.get(process_tags.mark_of(each.tag), []) for each in limited}
+
+    # -- kills -----------------------------------------------------------------------------------
+
+    def kill(self, process: SpawnedProcess) -> None:
+        """Kills all processes of a container. `check_ending` kills any that were missed.
+
+        Pass a command only if its container is being killed too, because this also kills that container.
+        """
+        process.killed = True
+        process.kill()
+        if not process.parent_container:
+            self._forker.cgroups.thaw(process.group)
+        self._check_at = 0.0
+        self._recheck_s = RECHECK_S
+        if process.has_pid_namespace:
+            return
+        if process.parent_container or not self._forker.cgroups.kill(process.group):
+            for pid in self._members(process):
+                process_tags.kill(pid, process.tag)
+
+    def stop_all(self) -> None:
+        """Kills everything, and forgets what has ended."""
+        self.is_stopping = True
+        for process in list(self.processes.values()):
+            if process.ended:
+                self.processes.pop(process.id)
+            else:
+                self.kill(process)
+
+    def hang_up(self, process: SpawnedProcess) -> None:
+        """Ends a command whose client has disconnected."""
+        process.hang_up(_HANG_UP_MS)
+
+    def hang_up_all(self) -> None:
+        """Ends every interactive command, because the agent that had its streams has disconnected."""
+        for process in self.processes.values():
+            if process.interactive:
+                self.hang_up(process)
