@@ -127,7 +127,7 @@ class OwnMember:
         for answer in answers.values():
             if isinstance(answer, ApiError) or not answer.leader or answer.leader != answer.member:
                 continue
-            if own not in configuration_from_wire(answer.configuration).everyone:
+            if own not in configuration_from_wire(answer.configuration).all_members:
                 raise MemberRemoved(
                     f"{member.name} has been removed from the cluster. To add it again, move "
                     f"{self._settings.data_dir} away and start it with --join and another master's API "

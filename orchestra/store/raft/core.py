@@ -1,4 +1,10 @@
-"""RaftCore, the interface of this package. The algorithm is in the other modules."""
+"""RaftCore: one member's Raft state machine, and the interface of this package. It is etcd's `RawNode`.
+
+The "driver" (`orchestra.store.replication.raft_loop.driver`) calls it, and does all I/O for it. This module
+checks the term of each message and passes it on; the algorithm is in the other modules. A "node" here is the
+id of a Raft member, and 0 (`NO_NODE`) means none. Section numbers refer to the Raft paper and Ongaro's
+thesis.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -17,11 +23,11 @@ from orchestra.store.raft.model import (
     Heartbeat,
     HeartbeatResponse,
     Message,
+    RaftRole,
     RaftSettings,
     ReadRequest,
     ReadResponse,
     Ready,
-    Role,
     SnapshotChunk,
     SnapshotMark,
     SnapshotResponse,
@@ -30,9 +36,9 @@ from orchestra.store.raft.model import (
     VoteResponse,
 )
 from orchestra.store.raft.progress import ProgressState
-from orchestra.store.raft.quorum import decided
-from orchestra.store.raft.roles import become_follower, restart_timer
-from orchestra.store.raft.state import Restored, Rng, State
+from orchestra.store.raft.quorum import vote_result
+from orchestra.store.raft.roles import become_follower, restart_election_timer
+from orchestra.store.raft.state import RaftState, RandomSource, RestoredState
 
 _FROM_LEADER = (AppendRequest, Heartbeat, SnapshotChunk)
 
@@ -40,25 +46,32 @@ _FROM_LEADER = (AppendRequest, Heartbeat, SnapshotChunk)
 class RaftCore:
     """A member of a Raft group, without I/O.
 
-    The driver calls `ready`, does what the Ready says, in its order, and calls `advance`. In between it may
-    call any other method. There is one Ready at a time. While the disk is busy with it, `interim` hands out
-    what needs no disk, as etcd's asynchronous storage writes do.
+    The driver calls `ready` to get a Ready, which lists what to persist, send and apply. It does that work in
+    order, and then calls `advance`. In between it may call any other method, except `ready`.
+
+    While the driver waits for the disk to persist that Ready, it can get "interim" Readys from
+    `interim_ready`. They contain only work that needs no disk, such as heartbeats. etcd's asynchronous
+    storage writes serve the same purpose.
     """
 
-    def __init__(self, settings: RaftSettings, restored: Restored, rng: Rng) -> None:
-        """Starts as a follower, with the state on disk. Raises: ValueError if the log has a gap."""
+    def __init__(self, settings: RaftSettings, restored: RestoredState, rng: RandomSource) -> None:
+        """Starts as a follower, from the state that was read from disk.
+
+        Raises: ValueError if the log has a gap, or an entry of a term after that of the hard state.
+        """
         log = RaftLog(restored.hard_state, restored.mark, restored.entries, restored.applied)
         hard_state = restored.hard_state
-        self._state = State(settings, rng, log, hard_state.term, hard_state.vote, hard_state)
+        self._state = RaftState(settings, rng, log, hard_state.term, hard_state.vote, hard_state)
         if log.last_term > hard_state.term:
             raise ValueError(
                 f"the log has an entry of term {log.last_term}, the hard state is of {hard_state.term}"
             )
         if settings.lease_reads and hard_state.term:
-            self._state.no_vote_until = settings.election_ticks
-        self._handed: Ready | None = None
-        self._interim: Ready | None = None
-        restart_timer(self._state)
+            self._state.no_vote_until_tick = settings.election_ticks
+        # The results of `ready` and of `interim_ready`, each until `advance` is called for it.
+        self._current_ready: Ready | None = None
+        self._interim_ready: Ready | None = None
+        restart_election_timer(self._state)
 
     # Input.
 
@@ -74,20 +87,20 @@ class RaftCore:
             if not self._follow_newer_term(message):
                 return
         elif message.term < state.term:
-            self._answer_older_term(message)
+            self._reject_older_term(message)
             return
         self._dispatch(message)
 
     def _follow_newer_term(self, message: Message) -> bool:
-        """Follows a newer term (paper §5.1). False: ignore the message."""
+        """Handles a term above this member's own (paper §5.1). Returns False to ignore the message."""
         state = self._state
         if isinstance(message, VoteRequest):
-            if not message.transfer and election.is_loyal(state):
+            if not message.transfer and election.has_live_leader(state):
                 return False
             if not message.pre:
                 become_follower(state, message.term, NO_NODE, keep_timer=True)
         elif isinstance(message, VoteResponse) and message.pre and message.granted:
-            # A granted pre-vote has the term that was asked about, which has not begun.
+            # A granted pre-vote carries the term that this member proposed. That term has not begun yet.
             pass
         else:
             become_follower(
@@ -95,21 +108,21 @@ class RaftCore:
             )
         return True
 
-    def _answer_older_term(self, message: Message) -> None:
-        """Tells a deposed leader, or a candidate that cannot win, the current term (thesis §9.6)."""
+    def _reject_older_term(self, message: Message) -> None:
+        """Rejects a request of an older term, so that its sender learns the current term (thesis §9.6)."""
         state = self._state
         if isinstance(message, _FROM_LEADER):
-            state.out.append(AppendResponse(state.node, message.frm, state.term, 0, refused=True))
+            state.outbox.append(AppendResponse(state.node, message.frm, state.term, 0, refused=True))
         elif isinstance(message, VoteRequest):
             election.answer_vote(state, message, granted=False)
         elif isinstance(message, ReadRequest):
-            state.out.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
+            state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
 
     def _dispatch(self, message: Message) -> None:
         state = self._state
         match message:
             case AppendRequest() | Heartbeat() | SnapshotChunk():
-                self._heard_from_leader(message.frm)
+                self._handle_leader_contact(message.frm)
                 if isinstance(message, AppendRequest):
                     replication.handle_append(state, message)
                 elif isinstance(message, Heartbeat):
@@ -138,30 +151,30 @@ class RaftCore:
             case TimeoutNow():
                 election.handle_timeout_now(state, message)
             case _:
-                # Responses to requests of an earlier role.
+                # A response to a request that this member sent when it was still the leader.
                 pass
 
-    def _heard_from_leader(self, leader: int) -> None:
+    def _handle_leader_contact(self, leader: int) -> None:
         state = self._state
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
-        state.elapsed = 0
-        if state.role is not Role.FOLLOWER or state.leader != leader or state.fast_elections:
-            state.fast_elections = 0
+        state.election_elapsed = 0
+        if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
+            state.fast_elections_left = 0
             become_follower(state, state.term, leader)
 
     def tick(self) -> None:
-        """One tick of the driver's clock has passed."""
+        """Advances the logical clock by one tick, which drives elections, heartbeats and timeouts."""
         state = self._state
-        state.now += 1
+        state.now_tick += 1
         if not state.is_leader:
             election.tick_election(state)
             reads.tick_reads(state)
             return
-        state.elapsed += 1
-        if state.elapsed >= state.settings.election_ticks:
-            state.elapsed = 0
-            if state.settings.check_quorum and not self._has_quorum():
+        state.election_elapsed += 1
+        if state.election_elapsed >= state.settings.election_ticks:
+            state.election_elapsed = 0
+            if state.settings.check_quorum and not self._check_quorum():
                 # A leader that cannot reach a majority steps down, so that clients look for another one
                 # (thesis §6.2).
                 become_follower(state, state.term, NO_NODE)
@@ -172,166 +185,189 @@ class RaftCore:
         if state.heartbeat_elapsed >= state.settings.heartbeat_ticks:
             reads.broadcast_heartbeat(state)
 
-    def _has_quorum(self) -> bool:
+    def _check_quorum(self) -> bool:
+        """Returns whether a majority has been active since the last check, and begins the next period."""
         state = self._state
-        heard = {node: progress.active for node, progress in state.followers.items()}
-        heard[state.node] = True
+        is_active = {node: progress.recent_active for node, progress in state.followers.items()}
+        is_active[state.node] = True
         for progress in state.followers.values():
-            progress.was_active, progress.active = progress.active, False
-        return decided(state.log.configuration, heard) is True
+            progress.previously_active = progress.recent_active
+            progress.recent_active = False
+        return vote_result(state.log.configuration, is_active) is True
 
-    def propose(self, datas: Sequence[bytes]) -> int:
+    def propose(self, commands: Sequence[bytes]) -> int:
         """Appends commands to the leader's log, all or none. Returns the index of the first.
 
         Raises: NotLeader; TooManyPending while too much is uncommitted, or during a leadership transfer.
         """
         state = self._state
-        if state.role is not Role.LEADER:
+        if state.role is not RaftRole.LEADER:
             raise NotLeader(state.leader)
         if state.transferee != NO_NODE:
             raise TooManyPending("leadership is being transferred: try again in a moment")
-        size = sum(map(len, datas)) + ENTRY_OVERHEAD_BYTES * len(datas)
+        size = sum(map(len, commands)) + ENTRY_OVERHEAD_BYTES * len(commands)
         bound = state.settings.uncommitted_bytes_max
-        if state.pending_bytes and state.pending_bytes + size > bound:
-            raise TooManyPending(f"{state.pending_bytes} bytes are not committed yet: try again in a moment")
-        state.pending_bytes += size
+        if state.uncommitted_bytes and state.uncommitted_bytes + size > bound:
+            raise TooManyPending(
+                f"{state.uncommitted_bytes} bytes are not committed yet: try again in a moment"
+            )
+        state.uncommitted_bytes += size
         first = state.log.last_index + 1
         term = state.term
         kind = EntryKind.NORMAL
-        state.log.extend_normal([Entry(term, index, kind, data) for index, data in enumerate(datas, first)])
+        state.log.extend_normal(
+            [Entry(term, index, kind, data) for index, data in enumerate(commands, first)]
+        )
         return first
 
-    def change(self, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
-        """Starts a membership change. It is done when a configuration that is not joint is committed.
+    def change_membership(self, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
+        """Starts a membership change, and returns the index of its first log entry.
 
-        Returns the index of its first entry. Raises: NotLeader, ChangePending, NotCaughtUp if a learner that
-        is to be a voter is too far behind, ValueError.
+        The change is complete when a configuration that is not joint is committed. `context` is stored with
+        the new configuration, and is opaque to Raft.
+
+        Raises: NotLeader; ChangePending; NotCaughtUp if a learner to be promoted is too far behind;
+        ValueError if there would be no voter, or a member would be both voter and learner.
         """
-        return membership.change(self._state, voters, learners, context)
+        return membership.start_change(self._state, voters, learners, context)
 
-    def read(self, id: int) -> None:
-        """Requests the index at which a read sees every write acknowledged so far. `Ready.reads` has it."""
+    def read_index(self, id: int) -> None:
+        """Requests the log index that a linearizable read has to wait for (ReadIndex, thesis §6.4).
+
+        The result appears in `Ready.reads`, under the caller's `id`.
+        """
         reads.request_read(self._state, id)
 
     def transfer_leadership(self, to: int = NO_NODE) -> None:
-        """Transfers leadership to `to`, 0 for the member with the newest log.
+        """Starts a leadership transfer to member `to`, or with 0 to the best available follower.
 
         Raises: NotLeader, NotCaughtUp.
         """
-        transfer.transfer(self._state, to)
+        transfer.start_transfer(self._state, to)
 
     def campaign(self) -> None:
-        """Starts an election now, if this member may."""
+        """Starts an election now, unless this member is the leader or cannot be a candidate."""
         state = self._state
-        if not state.is_leader and election.may_stand(state):
+        if not state.is_leader and election.can_campaign(state):
             election.campaign(state, pre=state.settings.pre_vote)
 
-    def suspect(self, node: int) -> None:
-        """The link from `node` broke. If it is the leader, an election starts soon."""
-        election.suspect(self._state, node)
+    def report_disconnected(self, node: int) -> None:
+        """Reports that the connection from `node` broke. If `node` is the leader, an election starts soon."""
+        election.schedule_early_election(self._state, node)
 
-    def excuse(self, node: int, term: int) -> None:
-        """Takes the news that `node` lives but is late, so that its silence does not end the term."""
-        election.excuse(self._state, node, term)
+    def report_busy(self, node: int, term: int) -> None:
+        """Reports that `node` is alive but overloaded in `term`, so that its silence causes no election."""
+        election.handle_busy_peer(self._state, node, term)
 
-    def unreachable(self, node: int) -> None:
-        """The link to `node` broke: a leader goes back to probing."""
+    def report_unreachable(self, node: int) -> None:
+        """Reports that messages to `node` may have been lost. A leader goes back to probing its log."""
         progress = self._state.followers.get(node)
         if progress is not None and progress.state is ProgressState.REPLICATE:
-            progress.probe()
+            progress.become_probe()
 
-    def reachable(self, node: int) -> None:
-        """The link to `node` is open again: a leader sends a heartbeat at once."""
+    def report_reachable(self, node: int) -> None:
+        """Reports that the connection to `node` is open again. A leader sends it a heartbeat at once."""
         state = self._state
         if state.is_leader and node in state.followers:
             reads.send_heartbeat(state, node)
 
     def offer_snapshot(self, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
-        """Answers `Ready.snapshots_wanted`. `ready` takes the chunks as they can be sent.
+        """Provides the snapshot for a follower in `Ready.snapshots_wanted`.
 
-        If the iterator raises an OSError or OrchestraError, this transfer ends, and a new snapshot is wanted
-        later.
+        `mark` names the last entry that the snapshot includes. Later calls of `ready` read `chunks` as fast
+        as the follower accepts them. If the iterator raises an OSError or OrchestraError, the sending is
+        aborted, and the follower appears in `Ready.snapshots_wanted` again later.
         """
         snapshots.offer(self._state, node, mark, chunks)
 
     def snapshot_failed(self, node: int) -> None:
-        """There is no snapshot now: one is wanted again after an election timeout."""
-        snapshots.failed(self._state, node)
+        """Reports that no snapshot is available for `node`. It is requested again after a delay."""
+        snapshots.postpone(self._state, node)
 
     def set_stalled(self, stalled: bool) -> None:
-        """Says whether the disk is full or hangs. Then this member follows in memory and does not stand."""
+        """Sets whether the disk is full or hangs.
+
+        A stalled member keeps new entries in memory only, and does not become a candidate.
+        """
         self._state.stalled = stalled
 
     def set_cold(self, cold: bool) -> None:
-        """Says whether other members are to be preferred as the next leader. Only timing depends on it."""
+        """Sets whether this master's caches are still cold, so that other members should be elected first.
+
+        This affects only the timing of elections and the choice of a successor, not safety.
+        """
         self._state.cold = cold
 
-    def abandon_incoming(self) -> Ready:
-        """The disk is too full for the chunks of the current Ready, or to install the snapshot.
+    def abandon_incoming_snapshot(self) -> Ready:
+        """Gives up the snapshot from the leader, because the disk is too full to store or install it.
 
-        Returns the Ready to do instead. The leader sends the snapshot again later.
+        Returns the Ready to process instead of the current one. The leader sends the snapshot again later.
         """
-        self._handed = snapshots.abandon(self._state, self.current)
-        return self._handed
+        self._current_ready = snapshots.abandon_incoming(self._state, self.current_ready)
+        return self._current_ready
 
     def compact(self, index: int) -> None:
         """Drops entries up to `index` from memory. Raises: ValueError if they are not applied."""
         self._state.log.compact(index)
 
     def discard_unpersisted(self) -> bool:
-        """Called instead of `advance` if the entries of the Ready could not be written: removes them from the
-        log.
+        """Removes the entries of the current Ready from the log, because they could not be written.
 
-        Works only in a cluster of one member, since no other one has seen them. False: they stay, and the
-        Ready has to be done; also for the first entry of a term.
+        Call it instead of `advance`. It works only in a cluster of one member, where no other member has seen
+        the entries, and not for the first entry of a term. Otherwise it returns False: the entries stay, and
+        the driver still has to process the Ready.
         """
-        if self._handed is None or not output.take_back(self._state, self._handed):
+        if self._current_ready is None or not output.discard_unpersisted(self._state, self._current_ready):
             return False
-        self._handed = None
+        self._current_ready = None
         return True
 
     # Output.
 
     def ready(self) -> Ready | None:
-        """What to do next, None if nothing. Raises: AssertionError before `advance` of the last Ready."""
-        if self._handed is not None:
+        """Returns the driver's next work, or None if there is none.
+
+        Raises: AssertionError if `advance` has not been called for the previous result.
+        """
+        if self._current_ready is not None:
             raise AssertionError("call advance for the last Ready first")
-        self._handed = output.make_ready(self._state)
-        return self._handed
+        self._current_ready = output.make_ready(self._state)
+        return self._current_ready
 
     @property
-    def current(self) -> Ready:
-        """The Ready that is being written, without what `interim` has taken over."""
-        if self._handed is None:
+    def current_ready(self) -> Ready:
+        """The Ready that is being persisted, without the work that has moved to interim Readys."""
+        if self._current_ready is None:
             raise AssertionError("there is no current Ready")
-        return self._handed
+        return self._current_ready
 
     @property
-    def has_interim(self) -> bool:
-        """Whether `interim` may be called for the Ready that was just handed out.
+    def allows_interim_ready(self) -> bool:
+        """Whether `interim_ready` may be called while the current Ready is persisted.
 
-        Not so for the only member: it commits entries before they are durable, and nobody waits for it.
+        It may not in a cluster of one member. That member marks entries as committed before they are durable,
+        so an interim Ready would apply them too early. It also has no peers that wait for its messages.
         """
         return not self._state.is_alone
 
-    def interim(self) -> Ready | None:
-        """What can be done while the current Ready is written: it has nothing to write. None if nothing.
+    def interim_ready(self) -> Ready | None:
+        """Returns the work that needs no disk while the current Ready is persisted, or None if there is none.
 
-        Call `advance` for it before the next one, and before that of `current`.
+        Call `advance` for the result before the next call, and before `advance` for `current_ready`.
         """
-        self._handed = output.only_writes(self._state, self.current)
-        self._interim = output.make_interim(self._state)
-        return self._interim
+        self._current_ready = output.split_off_interim_work(self._state, self.current_ready)
+        self._interim_ready = output.make_interim_ready(self._state)
+        return self._interim_ready
 
     def advance(self, ready: Ready) -> None:
-        """The driver has done all of `ready`."""
-        if ready is self._handed:
-            self._handed = None
-        elif ready is self._interim:
-            self._interim = None
+        """Records that the driver has done all the work of `ready`."""
+        if ready is self._current_ready:
+            self._current_ready = None
+        elif ready is self._interim_ready:
+            self._interim_ready = None
         else:
             raise AssertionError("this is not the current Ready")
-        output.done(self._state, ready)
+        output.advance(self._state, ready)
 
     # State.
 
@@ -341,8 +377,8 @@ class RaftCore:
         return self._state.node
 
     @property
-    def role(self) -> Role:
-        """Its role in the current term."""
+    def role(self) -> RaftRole:
+        """This member's role in the current term."""
         return self._state.role
 
     @property
@@ -352,28 +388,28 @@ class RaftCore:
 
     @property
     def leader(self) -> int:
-        """The leader, 0 if unknown."""
+        """The id of the leader, or 0 if it is unknown."""
         return self._state.leader
 
     @property
     def commit(self) -> int:
-        """The last entry known to be committed."""
+        """The index of the last entry that is known to be committed."""
         return self._state.log.commit
 
     @property
     def durable(self) -> int:
-        """The last entry on this member's disk. It may be lower than `applied`."""
+        """The index of the last entry on this member's disk. It may be lower than `applied`."""
         return self._state.log.durable
 
     @property
-    def is_dispensable(self) -> bool:
-        """Whether this member leads, and those of its followers that work are a majority without it."""
-        working = {node: progress.is_working for node, progress in self._state.followers.items()}
-        return decided(self._state.log.configuration, working) is True
+    def has_quorum_without_self(self) -> bool:
+        """Whether this member is the leader, and its healthy followers form a majority without it."""
+        is_healthy = {node: progress.is_healthy for node, progress in self._state.followers.items()}
+        return vote_result(self._state.log.configuration, is_healthy) is True
 
     @property
     def applied(self) -> int:
-        """The last entry that the driver has applied."""
+        """The index of the last entry that the driver has applied."""
         return self._state.log.applied
 
     @property
@@ -388,7 +424,7 @@ class RaftCore:
 
     @property
     def configuration(self) -> Configuration:
-        """The newest configuration in the log."""
+        """The newest configuration (set of members) in the log, committed or not."""
         return self._state.log.configuration
 
     @property
@@ -397,12 +433,12 @@ class RaftCore:
         return HardState(self._state.term, self._state.vote, self._state.log.commit)
 
     @property
-    def pending_bytes(self) -> int:
+    def uncommitted_bytes(self) -> int:
         """The size of the leader's uncommitted entries."""
-        return self._state.pending_bytes
+        return self._state.uncommitted_bytes
 
     def configuration_at(self, index: int) -> Configuration:
-        """The configuration at an index."""
+        """Returns the configuration that is in effect at a log index."""
         return self._state.log.configuration_at(index)
 
     def term_at(self, index: int) -> int | None:
@@ -413,6 +449,13 @@ class RaftCore:
         """The progress of all followers; empty on any member but the leader."""
         learners = self._state.log.configuration.learners
         return [
-            FollowerProgress(node, p.match, p.next, p.state.value, p.is_working, node in learners)
-            for node, p in self._state.followers.items()
+            FollowerProgress(
+                node,
+                progress.match,
+                progress.next,
+                progress.state.value,
+                progress.is_healthy,
+                node in learners,
+            )
+            for node, progress in self._state.followers.items()
         ]

@@ -1,38 +1,47 @@
-"""Elections: when a member becomes a candidate, and how it votes.
+"""Raft's elections: when a member becomes a candidate, and how it votes. `RaftCore` calls these functions.
 
-Source: paper §5.2, §5.4.1; thesis §9.6 (pre-vote), §6.2 and §4.2.3 (stickiness), §3.10 (transfer).
+There are three additions to standard Raft. They affect only timing, not safety:
+
+- When the connection from the leader breaks, a follower starts an "early election" without waiting for its
+  election timeout. If that fails, a few "fast elections" with short timeouts follow.
+- A "cold" member, whose master is still filling its caches, lets the other members campaign first.
+- An election gets more time while this member waits for a slow disk to persist its vote.
+
+Sources: the Raft paper, §5.2 and §5.4.1; Ongaro's thesis, §9.6 (pre-vote), §6.2 and §4.2.3 (leader
+stickiness), and §3.10 (leadership transfer).
 """
 
-from orchestra.store.raft.model import NO_NODE, Role, TimeoutNow, VoteRequest, VoteResponse
-from orchestra.store.raft.quorum import decided
+from orchestra.store.raft.model import NO_NODE, RaftRole, TimeoutNow, VoteRequest, VoteResponse
+from orchestra.store.raft.quorum import vote_result
 from orchestra.store.raft.reads import abandon_reads
 from orchestra.store.raft.roles import (
     become_candidate,
     become_follower,
     become_leader,
     become_pre_candidate,
-    restart_timer,
+    restart_election_timer,
 )
-from orchestra.store.raft.state import State
+from orchestra.store.raft.state import RaftState
 
-# After the loss of a leader members start elections one by one, this many ticks apart. One that has granted a
-# pre-vote waits this long for the other's election.
+# Followers start their early elections one after the other, this many ticks apart.
 _STAGGER_TICKS = 2
-_GRANTED_TICKS = 3
-# The number of elections with short timeouts after the loss of a leader.
+# A follower that grants a pre-vote postpones its own early election to at least this many ticks from now.
+_PRE_VOTE_GRACE_TICKS = 3
+# How many elections use short timeouts after the connection from the leader broke.
 _FAST_ELECTIONS = 6
 # A slow write of the vote prolongs an election by at most this many election timeouts.
-_PATIENCE_TIMEOUTS = 10
+_SLOW_VOTE_TIMEOUTS_MAX = 10
 
 
-def may_stand(state: State) -> bool:
-    """Whether this member can be a candidate: it is a voter with a working disk, and installs no snapshot.
+def can_campaign(state: RaftState) -> bool:
+    """Returns whether this member may be a candidate.
 
-    One that is being removed can, until the removal is known to be committed: perhaps no other member can win
-    (thesis §4.2.2).
+    It has to be a voter, have a working disk, and not be installing a snapshot. A member that is being
+    removed may still campaign until its removal is known to be committed, because it may be the only member
+    that can win (thesis §4.2.2).
     """
     return (
-        state.install is None
+        state.pending_snapshot is None
         and not state.stalled
         and any(
             state.node in configuration.all_voters
@@ -41,141 +50,174 @@ def may_stand(state: State) -> bool:
     )
 
 
-def tick_election(state: State) -> None:
+def tick_election(state: RaftState) -> None:
     """Starts an election when the leader has been silent for too long (paper §5.2)."""
     if state.is_vote_unsaved and state.leader == NO_NODE:
-        # The others' disks may be as slow as this one: the election gets that much more time.
-        state.elapsed = max(state.elapsed - 1, -_PATIENCE_TIMEOUTS * state.settings.election_ticks)
+        # The other members' disks may be just as slow. The timer runs backwards during the write, which
+        # gives their votes as much extra time as this write has taken.
+        state.election_elapsed = max(
+            state.election_elapsed - 1, -_SLOW_VOTE_TIMEOUTS_MAX * state.settings.election_ticks
+        )
         return
-    state.elapsed += 1
-    timeout = state.timeout
+    state.election_elapsed += 1
+    timeout = state.election_timeout
     if state.cold and state.leader != NO_NODE:
-        # The timeouts of the others are over by then.
+        # By then the randomized timeouts of the members that are not cold have expired.
         timeout += state.settings.election_ticks
-    if state.suspect_ticks:
-        state.suspect_ticks -= 1
-        if not state.suspect_ticks:
-            state.elapsed = timeout
-    if state.elapsed < timeout:
+    if state.early_election_ticks:
+        state.early_election_ticks -= 1
+        if not state.early_election_ticks:
+            state.election_elapsed = timeout
+    if state.election_elapsed < timeout:
         return
-    if may_stand(state) and not state.is_vote_unsaved:
+    if can_campaign(state) and not state.is_vote_unsaved:
         campaign(state, pre=state.settings.pre_vote)
     else:
         state.leader = NO_NODE
         abandon_reads(state)
-        restart_timer(state)
+        restart_election_timer(state)
 
 
-def announce_term(state: State) -> None:
-    """Tells the others of a candidate's term while its vote is slow to be written, lest they stand too.
+def announce_term(state: RaftState) -> None:
+    """Sends a candidate's new term to the other voters while its own vote is still being written.
 
-    A refused pre-vote does that: it promises nothing, and every version understands it.
+    The vote requests have to wait for that write. Without the announcement, the other voters would time out
+    and become candidates in the same term. The message is a rejected pre-vote, because that promises nothing
+    and every version of Orchestra understands it.
     """
-    if state.role is not Role.CANDIDATE or state.elapsed >= 0 or state.announced_term == state.term:
+    # The election timer is negative only if the write has lasted for a tick or more; see `tick_election`.
+    if (
+        state.role is not RaftRole.CANDIDATE
+        or state.election_elapsed >= 0
+        or state.announced_term == state.term
+    ):
         return
     state.announced_term = state.term
     for node in sorted(state.log.configuration.all_voters - {state.node}):
-        state.out.append(VoteResponse(state.node, node, state.term, granted=False, pre=True))
+        state.outbox.append(VoteResponse(state.node, node, state.term, granted=False, pre=True))
 
 
-def suspect(state: State, node: int) -> None:
-    """Starts an election soon if the link from the leader, or from the candidate voted for, broke.
+def schedule_early_election(state: RaftState, node: int) -> None:
+    """Schedules an early election after the connection from `node` broke.
 
-    This makes failover faster; safety does not depend on it. Members start one by one, by id and cold ones
-    last, so that votes are rarely split. Failed elections are repeated soon, a limited number of times. Does
-    nothing with lease reads: a member must not vote before the leader's lease has ended (thesis §6.4.1).
+    It does so if `node` is the leader or, without a leader, the candidate that this member voted for.
+    Members start in the order of their ids, with cold members last, so that votes are rarely split. It does
+    nothing with lease reads, where a member must not vote before the leader's lease has ended (thesis
+    §6.4.1).
     """
-    lost = state.leader or state.vote
-    if lost != node or node == state.node or state.suspect_ticks or state.settings.lease_reads:
+    expected_leader = state.leader or state.vote
+    if (
+        expected_leader != node
+        or node == state.node
+        or state.early_election_ticks
+        or state.settings.lease_reads
+    ):
         return
-    if state.role is not Role.FOLLOWER:
+    if state.role is not RaftRole.FOLLOWER:
         return
-    state.fast_elections = _FAST_ELECTIONS
+    state.fast_elections_left = _FAST_ELECTIONS
     others = sorted(state.log.configuration.all_voters - {node})
     rank = others.index(state.node) if state.node in others and not state.cold else len(others)
-    latest = max(state.settings.election_ticks - 1, 1)
-    state.suspect_ticks = 1 + min(_STAGGER_TICKS * rank + state.rng.randrange(_STAGGER_TICKS), latest)
+    delay_max = max(state.settings.election_ticks - 1, 1)
+    state.early_election_ticks = 1 + min(
+        _STAGGER_TICKS * rank + state.rng.randrange(_STAGGER_TICKS), delay_max
+    )
 
 
-def excuse(state: State, node: int, term: int) -> None:
-    """Counts a busy leader or follower of this term as heard. That only delays elections, so it is safe."""
+def handle_busy_peer(state: RaftState, node: int, term: int) -> None:
+    """Treats an overloaded leader or follower of the current term as if a message had arrived from it.
+
+    That only delays elections, so it is safe.
+    """
     if term != state.term:
         return
     if state.is_leader:
         if node in state.followers:
-            state.followers[node].active = True
+            state.followers[node].recent_active = True
     elif node == state.leader:
-        state.elapsed = 0
+        state.election_elapsed = 0
 
 
-def campaign(state: State, *, pre: bool, transfer: bool = False) -> None:
-    """Starts an election, or with `pre` first asks whether it could win."""
-    state.fast_elections = max(state.fast_elections - 1, 0)
+def campaign(state: RaftState, *, pre: bool, transfer: bool = False) -> None:
+    """Starts an election or, with `pre`, a pre-vote, which only checks whether an election could be won.
+
+    `transfer` is True if the leader has asked this member to take over.
+    """
+    state.fast_elections_left = max(state.fast_elections_left - 1, 0)
     if pre:
         become_pre_candidate(state)
         term = state.term + 1
     else:
         become_candidate(state)
         term = state.term
-    if _count(state):
+    if _tally_votes(state):
         return
     log = state.log
     for node in sorted(log.configuration.all_voters - {state.node}):
-        state.out.append(
+        state.outbox.append(
             VoteRequest(state.node, node, term, log.last_index, log.last_term, pre=pre, transfer=transfer)
         )
 
 
-def _count(state: State) -> bool:
-    """Acts on the votes if they decide the election. Whether they do."""
-    won = decided(state.log.configuration, state.votes)
+def _tally_votes(state: RaftState) -> bool:
+    """Changes this member's role if the votes so far decide the election. Returns whether they do."""
+    won = vote_result(state.log.configuration, state.votes)
     if won is None:
         return False
     if not won:
         become_follower(state, state.term, NO_NODE)
-    elif state.role is Role.PRE_CANDIDATE:
+    elif state.role is RaftRole.PRE_CANDIDATE:
         campaign(state, pre=False)
     else:
         become_leader(state)
     return True
 
 
-def is_loyal(state: State) -> bool:
-    """Whether this member heard from a leader so recently that it ignores elections (thesis §4.2.3, §6.2).
+def has_live_leader(state: RaftState) -> bool:
+    """Returns whether this member ignores vote requests because it has recently heard from a leader.
 
-    So a member that was cut off or removed cannot depose a working leader.
+    This is leader stickiness (thesis §4.2.3, §6.2). It keeps a partitioned or removed member from deposing a
+    working leader.
     """
     if not state.settings.check_quorum:
         return False
-    if state.now < state.no_vote_until:
+    if state.now_tick < state.no_vote_until_tick:
         return True
     return (
-        state.leader != NO_NODE and not state.suspect_ticks and state.elapsed < state.settings.election_ticks
+        state.leader != NO_NODE
+        and not state.early_election_ticks
+        and state.election_elapsed < state.settings.election_ticks
     )
 
 
-def handle_vote_request(state: State, message: VoteRequest) -> None:
-    """Grants one vote a term, and only to a member whose log is at least as new (paper §5.2, §5.4.1)."""
+def handle_vote_request(state: RaftState, message: VoteRequest) -> None:
+    """Grants one vote per term, and only if the candidate's log is up to date (paper §5.2, §5.4.1)."""
     log = state.log
-    fresh_term = message.pre and message.term > state.term
-    free = state.vote == message.frm or (state.vote == NO_NODE and state.leader == NO_NODE) or fresh_term
+    is_future_pre_vote = message.pre and message.term > state.term
+    is_undecided = state.vote == NO_NODE and state.leader == NO_NODE
+    can_vote = state.vote == message.frm or is_undecided or is_future_pre_vote
     up_to_date = (message.last_term, message.last_index) >= (log.last_term, log.last_index)
-    if not (free and up_to_date):
+    if not (can_vote and up_to_date):
         answer_vote(state, message, granted=False)
         return
     if not message.pre:
         state.vote = message.frm
-        restart_timer(state)
-    elif state.suspect_ticks:
-        # The election timeout still runs, so this is bounded.
-        state.suspect_ticks = max(state.suspect_ticks, _GRANTED_TICKS)
-    elif state.role is Role.PRE_CANDIDATE and _should_yield(state, message):
+        restart_election_timer(state)
+    elif state.early_election_ticks:
+        # Gives the sender time to win. Repeated pre-votes cannot postpone this member's own election
+        # forever, because its normal election timeout keeps running.
+        state.early_election_ticks = max(state.early_election_ticks, _PRE_VOTE_GRACE_TICKS)
+    elif state.role is RaftRole.PRE_CANDIDATE and _should_withdraw(state, message):
         become_follower(state, state.term, NO_NODE)
     answer_vote(state, message, granted=True)
 
 
-def _should_yield(state: State, message: VoteRequest) -> bool:
-    """Of two pre-candidates one yields, else both would be candidates and split the votes (thesis §9.6)."""
+def _should_withdraw(state: RaftState, message: VoteRequest) -> bool:
+    """Returns whether this pre-candidate should withdraw in favor of the sender, which is one too.
+
+    Otherwise both would become candidates and split the votes (thesis §9.6). With equal logs, the member
+    with the lower id continues.
+    """
     log = state.log
     if (message.last_term, message.last_index) != (log.last_term, log.last_index):
         # The other log is newer, so this member cannot get its vote.
@@ -183,35 +225,36 @@ def _should_yield(state: State, message: VoteRequest) -> bool:
     return message.frm < state.node
 
 
-def answer_vote(state: State, message: VoteRequest, *, granted: bool) -> None:
-    """A granted pre-vote has the requested term, every other answer the current one."""
+def answer_vote(state: RaftState, message: VoteRequest, *, granted: bool) -> None:
+    """Sends a VoteResponse. A granted one carries the term of the request, a rejection this member's term."""
     term = message.term if granted else state.term
-    state.out.append(VoteResponse(state.node, message.frm, term, granted, message.pre))
+    state.outbox.append(VoteResponse(state.node, message.frm, term, granted, message.pre))
 
 
-def handle_vote_response(state: State, message: VoteResponse) -> None:
+def handle_vote_response(state: RaftState, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
-    asked = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
-    if state.role is not asked:
-        if state.ballot and not message.pre:
-            _count_late(state, message)
+    expected_role = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
+    if state.role is not expected_role:
+        if state.candidacy_votes and not message.pre:
+            _count_late_vote(state, message)
         return
     if message.pre and message.granted and message.term != state.term + 1:
         return
     state.votes.setdefault(message.frm, message.granted)
-    _count(state)
+    _tally_votes(state)
 
 
-def _count_late(state: State, message: VoteResponse) -> None:
-    """Counts a vote that has come after the timeout. A pre-vote changes neither term, vote nor log, so it
-    is as good as before.
+def _count_late_vote(state: RaftState, message: VoteResponse) -> None:
+    """Counts a real vote that arrives after this candidate has timed out and begun another pre-vote.
+
+    A pre-vote changes neither this member's term, nor its vote, nor its log, so the late vote is still valid.
     """
-    state.ballot.setdefault(message.frm, message.granted)
-    if decided(state.log.configuration, state.ballot):
+    state.candidacy_votes.setdefault(message.frm, message.granted)
+    if vote_result(state.log.configuration, state.candidacy_votes):
         become_leader(state)
 
 
-def handle_timeout_now(state: State, message: TimeoutNow) -> None:
-    """The leader transfers its leadership to this member (thesis §3.10)."""
-    if not state.is_leader and state.node in state.log.configuration.all_voters and may_stand(state):
+def handle_timeout_now(state: RaftState, message: TimeoutNow) -> None:
+    """Starts an election at once, because the leader transfers its leadership here (thesis §3.10)."""
+    if not state.is_leader and state.node in state.log.configuration.all_voters and can_campaign(state):
         campaign(state, pre=False, transfer=True)

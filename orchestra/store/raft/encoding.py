@@ -1,6 +1,9 @@
-"""Encodes and decodes entries, hard states, configurations, marks and messages.
+"""Converts Raft's data types (`model.py`) to and from the protobuf messages of `raft_v1.proto`.
 
-Source: protos/orchestra/pb/raft_v1.proto.
+`*_to_wire` and `*_from_wire` convert to and from a protobuf message, and `encode_*` and `decode_*` to and
+from its bytes. `orchestra.store.replication` uses them for messages between members, for snapshot files and
+for the journal, which is Raft's log on disk. A "mark" is a snapshot's metadata: its last index and term, and
+the members at that point. `frm` and `to` are the member ids of a message's sender and receiver.
 """
 
 from collections.abc import Callable
@@ -30,12 +33,12 @@ _KINDS = {int(kind): kind for kind in EntryKind}
 
 
 def _fill_entry(wire: pb.Entry, entry: Entry) -> pb.Entry:
-    # Field by field, in place: half the cost of a constructor with keywords and a copy.
+    # Setting the fields in place takes half as long as constructing a message and copying it.
     wire.term = entry.term
     wire.index = entry.index
     wire.data = entry.data
     if entry.kind:
-        wire.kind = entry.kind.value  # type: ignore[assignment]
+        wire.kind = pb.EntryKind.ValueType(entry.kind.value)
     return wire
 
 
@@ -44,7 +47,7 @@ def _entry_of(wire: pb.Entry) -> Entry:
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """For the journal."""
+    """Encodes a log entry for the journal."""
     return _fill_entry(pb.Entry(), entry).SerializeToString()
 
 
@@ -57,18 +60,18 @@ def decode_entry(data: bytes) -> Entry:
 
 
 def encode_hard_state(state: HardState) -> bytes:
-    """For the journal."""
+    """Encodes the term, vote and commit index for the journal."""
     return pb.HardState(term=state.term, vote=state.vote, commit=state.commit).SerializeToString()
 
 
 def decode_hard_state(data: bytes) -> HardState:
-    """The inverse."""
+    """Decodes the result of `encode_hard_state`."""
     wire = pb.HardState.FromString(data)
     return HardState(wire.term, wire.vote, wire.commit)
 
 
 def configuration_to_wire(configuration: Configuration) -> pb.Configuration:
-    """Sorted, so that equal configurations have equal bytes."""
+    """Converts a configuration. Member ids are sorted, so that equal configurations have equal bytes."""
     return pb.Configuration(
         voters=sorted(configuration.voters),
         outgoing=sorted(configuration.outgoing),
@@ -78,46 +81,46 @@ def configuration_to_wire(configuration: Configuration) -> pb.Configuration:
 
 
 def configuration_from_wire(wire: pb.Configuration) -> Configuration:
-    """The inverse."""
+    """Converts the result of `configuration_to_wire` back."""
     return Configuration(
         frozenset(wire.voters), frozenset(wire.outgoing), frozenset(wire.learners), wire.context
     )
 
 
 def encode_configuration(configuration: Configuration) -> bytes:
-    """The data of a CONFIGURATION entry."""
+    """Encodes a configuration as the data of a CONFIGURATION entry."""
     return configuration_to_wire(configuration).SerializeToString()
 
 
 def decode_configuration(data: bytes) -> Configuration:
-    """The inverse."""
+    """Decodes the data of a CONFIGURATION entry."""
     return configuration_from_wire(pb.Configuration.FromString(data))
 
 
 def mark_to_wire(mark: SnapshotMark) -> pb.SnapshotMark:
-    """For the header of a snapshot, and its chunks on the wire."""
+    """Converts a mark, for the header of a snapshot file and for the chunks that are sent to a follower."""
     return pb.SnapshotMark(
         index=mark.index, term=mark.term, configuration=configuration_to_wire(mark.configuration)
     )
 
 
 def mark_from_wire(wire: pb.SnapshotMark) -> SnapshotMark:
-    """The inverse."""
+    """Converts the result of `mark_to_wire` back."""
     return SnapshotMark(wire.index, wire.term, configuration_from_wire(wire.configuration))
 
 
 def encode_mark(mark: SnapshotMark) -> bytes:
-    """For the journal."""
+    """Encodes a mark for the journal and for the member's identity file."""
     return mark_to_wire(mark).SerializeToString()
 
 
 def decode_mark(data: bytes) -> SnapshotMark:
-    """The inverse."""
+    """Decodes the result of `encode_mark`."""
     return mark_from_wire(pb.SnapshotMark.FromString(data))
 
 
 def message_to_wire(message: Message) -> pb.PeerMessage:
-    """Without sender and receiver, which the stream has."""
+    """Converts a Raft message. Sender and receiver are left out: the gRPC stream identifies them."""
     match message:
         case AppendRequest():
             wire = pb.PeerMessage()
@@ -154,10 +157,12 @@ def message_to_wire(message: Message) -> pb.PeerMessage:
         case TimeoutNow(term=term):
             return pb.PeerMessage(timeout_now=pb.TimeoutNow(term=term))
         case VoteRequest() | VoteResponse() | SnapshotChunk() | SnapshotResponse():
-            return _rare_to_wire(message)
+            return _vote_or_snapshot_to_wire(message)
 
 
-def _rare_to_wire(message: VoteRequest | VoteResponse | SnapshotChunk | SnapshotResponse) -> pb.PeerMessage:
+def _vote_or_snapshot_to_wire(
+    message: VoteRequest | VoteResponse | SnapshotChunk | SnapshotResponse,
+) -> pb.PeerMessage:
     match message:
         case VoteRequest():
             return pb.PeerMessage(
@@ -196,10 +201,12 @@ def _rare_to_wire(message: VoteRequest | VoteResponse | SnapshotChunk | Snapshot
 
 
 def message_from_wire(wire: pb.PeerMessage, frm: int, to: int) -> Message | None:
-    """The message; None if it is not one of Raft's."""
-    which = wire.WhichOneof("message")
-    read = _FROM_WIRE.get(which) if which else None
-    return read(getattr(wire, which), frm, to) if which and read else None
+    """Converts a received message. Returns None if it is not a Raft message, or of an unknown type."""
+    field_name = wire.WhichOneof("message")
+    if field_name is None:
+        return None
+    convert = _FROM_WIRE.get(field_name)
+    return convert(getattr(wire, field_name), frm, to) if convert else None
 
 
 def _append_request(wire: pb.AppendRequest, frm: int, to: int) -> Message:
@@ -226,6 +233,7 @@ def _vote_request(wire: pb.VoteRequest, frm: int, to: int) -> Message:
     return VoteRequest(frm, to, wire.term, wire.last_index, wire.last_term, wire.pre, wire.transfer)
 
 
+# The converter for each field of the oneof in pb.PeerMessage. Each takes that field's value, `frm` and `to`.
 _FROM_WIRE: dict[str, Callable[..., Message]] = {
     "append_request": _append_request,
     "append_response": _append_response,

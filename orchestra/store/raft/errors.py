@@ -1,28 +1,31 @@
-"""Errors of requests that the core refuses. All can be retried, here or at the leader."""
+"""The errors with which `RaftCore` rejects a proposal, a membership change or a leadership transfer.
+
+A rejected request has had no effect. The caller can retry it later, on this member or on the leader.
+"""
 
 from orchestra.base.errors import OrchestraError
 
 
 class RaftRefused(OrchestraError):
-    """The request had no effect."""
+    """Base class: Raft rejected the request, which had no effect."""
 
 
 class NotLeader(RaftRefused):
-    """Only the leader can do this. leader: its id, 0 if unknown."""
+    """Only the leader can handle the request. `leader` is the leader's member id, or 0 if it is unknown."""
 
     def __init__(self, leader: int) -> None:
-        known = f"{leader:016x} is" if leader else "it knows of none"
-        super().__init__(f"this member is not the leader: {known}")
+        hint = f"{leader:016x} is" if leader else "it knows of none"
+        super().__init__(f"this member is not the leader: {hint}")
         self.leader = leader
 
 
 class TooManyPending(RaftRefused):
-    """The leader has too many uncommitted entries."""
+    """The leader has too many uncommitted entries, or is transferring its leadership."""
 
 
 class ChangePending(RaftRefused):
-    """Another membership change is in progress."""
+    """Another membership change is in progress, or the leader has not yet committed an entry of its term."""
 
 
 class NotCaughtUp(RaftRefused):
-    """The member lacks too much of the log."""
+    """The member that is to become a voter or the leader is too far behind the leader's log."""

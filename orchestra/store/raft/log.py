@@ -1,32 +1,64 @@
-"""The log in memory, and up to which entry it is durable, committed and applied."""
+"""Raft's log in memory, with the indexes up to which it is durable, committed and applied.
+
+This is etcd's `raftLog`. The other modules of this package use it as `RaftState.log`. It does no I/O: the
+"driver" that runs Raft gets the new entries in a batch of work called a Ready, and writes them to disk. A
+"mark" is a snapshot's metadata: its last index and term, and the configuration (set of members) there.
+Section numbers refer to the Raft paper.
+"""
 
 from collections.abc import Sequence
 
+from orchestra.base.records import dataclass
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 
-# The overhead of an entry, in every bound in bytes.
+# What an entry counts for besides its data, in every limit that is measured in bytes.
 ENTRY_OVERHEAD_BYTES = 24
+# The `bytes_max` of a `RaftLog.slice` that is to return all entries.
+UNLIMITED_BYTES = 1 << 62
+# `RaftLog.slice` first copies this many entries, and doubles that until the size limit is reached. So a
+# short slice does not copy the whole rest of a long log.
+_FIRST_SLICE_ENTRIES = 256
 
 
 def size_of(entries: Sequence[Entry]) -> int:
-    """The size of entries, for bounds in bytes."""
+    """Returns the size of entries in bytes, as the limits count it."""
     return sum([len(entry.data) for entry in entries]) + ENTRY_OVERHEAD_BYTES * len(entries)
 
 
-class RaftLog:
-    """The entries from `first_index` to `last_index`; earlier ones were dropped.
+@dataclass(frozen=True, slots=True)
+class _ReplacedLog:
+    """The fields of a RaftLog before a snapshot replaced it, for `RaftLog.undo_install`."""
 
-    durable, commit, applied: the last entry that is on disk, committed, applied.
+    compacted_index: int
+    compacted_term: int
+    entries: list[Entry]
+    configurations: list[tuple[int, Configuration]]
+    durable: int
+    commit: int
+
+
+class RaftLog:
+    """The entries from `first_index` to `last_index`. Earlier entries were compacted (dropped from memory).
+
+    Invariants:
+
+        first_index - 1 <= applied <= commit <= last_index
+        first_index - 1 <= durable <= last_index
+
+    `commit` and `applied` may exceed `durable`, because a majority can persist an entry before this member
+    does. While a snapshot is being installed, `applied` still describes the old state machine and is below
+    `first_index - 1`, and `durable` already counts the snapshot.
     """
 
     __slots__ = (
-        "_before",
+        "_applied_before_install",
+        "_compacted_index",
+        "_compacted_term",
         "_configurations",
         "_entries",
-        "_handed",
-        "_start",
-        "_undo",
+        "_persisting_index",
+        "_replaced_log",
         "applied",
         "commit",
         "durable",
@@ -35,23 +67,31 @@ class RaftLog:
     def __init__(
         self, hard_state: HardState, mark: SnapshotMark, entries: Sequence[Entry], applied: int
     ) -> None:
-        """From the state on disk. Raises: ValueError if the log has a gap."""
-        # Index and term of the entry before the first one.
-        self._start = (mark.index, mark.term)
+        """Restores the log from a snapshot's `mark` and the `entries` that follow it on disk.
+
+        Raises: ValueError if the entries have a gap, or `applied` is outside of them.
+        """
+        # The index and term of the entry before `_entries[0]`.
+        self._compacted_index = mark.index
+        self._compacted_term = mark.term
         self._entries: list[Entry] = []
-        # Each configuration with its first index, ascending. The first one is the mark's, or older.
+        # Pairs of a log index and the configuration that takes effect there, in ascending order. The list is
+        # never empty: its first element is the configuration in effect at `_compacted_index`.
         self._configurations: list[tuple[int, Configuration]] = [(mark.index, mark.configuration)]
+        # The index of the last entry that is on this member's disk.
         self.durable = mark.index
+        # The index of the last entry that is known to be committed.
         self.commit = mark.index
+        # The index of the last entry that the driver has applied to its state machine.
         self.applied = applied
-        # The last entry of the current Ready that was not replaced since.
-        self._handed = 0
-        # What is applied, while a newer snapshot is being installed.
-        self._before: SnapshotMark | None = None
-        # The replaced log, to restore it if the snapshot cannot be installed.
-        self._undo: tuple[tuple[int, int], list[Entry], list[tuple[int, Configuration]], int, int] | None = (
-            None
-        )
+        # What `durable` becomes when the write in progress completes, or 0 without a write. It is lowered
+        # if a leader replaces some of those entries meanwhile.
+        self._persisting_index = 0
+        # The next two are None except between `begin_install` and `finish_install` or `undo_install`.
+        # The index, term and configuration of the last applied entry, which has left the log.
+        self._applied_before_install: SnapshotMark | None = None
+        # The previous log, which is restored if the snapshot cannot be installed.
+        self._replaced_log: _ReplacedLog | None = None
         if not mark.index <= applied <= mark.index + len(entries):
             raise ValueError(f"applied {applied} is not within the log that begins after {mark.index}")
         for offset, entry in enumerate(entries, 1):
@@ -59,23 +99,23 @@ class RaftLog:
                 raise ValueError(f"the log has entry {entry.index} where {mark.index + offset} belongs")
         self.extend(entries)
         self.durable = self.last_index
-        # The commit index on disk may be ahead of the log: a crash lost the entries.
+        # The commit index on disk may be beyond the end of the log, if a crash lost those entries.
         self.commit = max(mark.index, applied, min(hard_state.commit, self.last_index))
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry in memory, or of the next one if there is none."""
-        return self._start[0] + 1
+        """The index of the first entry in memory, or `last_index + 1` if there is none."""
+        return self._compacted_index + 1
 
     @property
     def last_index(self) -> int:
         """The index of the last entry."""
-        return self._start[0] + len(self._entries)
+        return self._compacted_index + len(self._entries)
 
     @property
     def last_term(self) -> int:
         """The term of the last entry."""
-        return self._entries[-1].term if self._entries else self._start[1]
+        return self._entries[-1].term if self._entries else self._compacted_term
 
     @property
     def configuration(self) -> Configuration:
@@ -84,77 +124,82 @@ class RaftLog:
 
     @property
     def configuration_index(self) -> int:
-        """The index of its entry."""
+        """The log index at which the newest configuration took effect."""
         return self._configurations[-1][0]
 
     def configuration_at(self, index: int) -> Configuration:
-        """The configuration at an index, or the oldest known if that is later."""
-        if self._before is not None and index <= self._before.index:
-            return self._before.configuration
+        """Returns the configuration in effect at an index, or the oldest known one for a compacted index."""
+        if self._applied_before_install is not None and index <= self._applied_before_install.index:
+            return self._applied_before_install.configuration
         for since, configuration in reversed(self._configurations):
             if since <= index:
                 return configuration
         return self._configurations[0][1]
 
     def configurations_from(self, index: int) -> list[Configuration]:
-        """The configuration at an index, and all later ones."""
-        return [self.configuration_at(index), *(c for since, c in self._configurations if since > index)]
+        """Returns the configuration in effect at an index, and all later ones."""
+        later = (configuration for since, configuration in self._configurations if since > index)
+        return [self.configuration_at(index), *later]
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry, None if it is not in memory."""
-        position = index - self._start[0]
+        """Returns the term of an entry, or None if the index is compacted or beyond the end of the log."""
+        position = index - self._compacted_index
         if position == 0:
-            return self._start[1]
+            return self._compacted_term
         if 0 < position <= len(self._entries):
             return self._entries[position - 1].term
-        if self._before is not None and index == self._before.index:
-            return self._before.term
+        if self._applied_before_install is not None and index == self._applied_before_install.index:
+            return self._applied_before_install.term
         return None
 
-    def newest_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """The last entry up to `index` whose term is at most `term`: the last one that two logs may share.
+    def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
+        """Returns the index and term of the last entry up to `index` whose term is at most `term`.
 
-        Returns: its index and term; term 0 if it was dropped. Source: paper §5.3, the end.
+        If another log has an entry of `term` at `index`, this is the last entry that both logs can have in
+        common (paper, end of §5.3). The returned term is 0 if that entry was compacted.
         """
         index = min(index, self.last_index)
-        while index > self._start[0]:
-            own = self._entries[index - self._start[0] - 1].term
-            if own <= term:
-                return index, own
+        while index > self._compacted_index:
+            own_term = self._entries[index - self._compacted_index - 1].term
+            if own_term <= term:
+                return index, own_term
             index -= 1
-        if index == self._start[0] and self._start[1] <= term:
-            return self._start
+        if index == self._compacted_index and self._compacted_term <= term:
+            return index, self._compacted_term
         return index, 0
 
     def extend(self, entries: Sequence[Entry]) -> None:
-        """Appends entries."""
+        """Appends entries. A configuration among them takes effect at once."""
         self._entries.extend(entries)
         for entry in entries:
             if entry.kind is EntryKind.CONFIGURATION:
                 self._configurations.append((entry.index, decode_configuration(entry.data)))
 
     def extend_normal(self, entries: list[Entry]) -> None:
-        """As `extend`, for entries without a configuration."""
+        """Appends entries that are all of kind NORMAL. It is faster than `extend`."""
         self._entries.extend(entries)
 
     def truncate(self, index: int) -> None:
         """Removes the entries from `index` on, and their configurations (paper §6).
 
-        Raises: AssertionError if one is committed: another member has lost entries.
+        Raises: AssertionError if one of them is committed, which means that another member has lost data.
         """
         if index <= self.commit:
             raise AssertionError(
                 f"a leader replaces entry {index}, but this log is committed up to {self.commit}: "
                 "a member has lost entries that it had acknowledged"
             )
-        del self._entries[index - self._start[0] - 1 :]
+        del self._entries[index - self._compacted_index - 1 :]
         while len(self._configurations) > 1 and self._configurations[-1][0] >= index:
             self._configurations.pop()
         self.durable = min(self.durable, index - 1)
-        self._handed = min(self._handed, index - 1)
+        self._persisting_index = min(self._persisting_index, index - 1)
 
     def commit_to(self, index: int) -> bool:
-        """Raises the commit index; whether it changed. Raises: AssertionError beyond the log."""
+        """Advances the commit index to `index`, and returns whether it changed. It never lowers it.
+
+        Raises: AssertionError if `index` is beyond the end of the log.
+        """
         if index <= self.commit:
             return False
         if index > self.last_index:
@@ -166,83 +211,105 @@ class RaftLog:
         return True
 
     def slice(self, index: int, bytes_max: int, last: int | None = None) -> list[Entry]:
-        """Entries from `index` to `last`, up to a size, but at least one if there is any."""
-        start = index - self._start[0] - 1
-        end = len(self._entries) if last is None else last - self._start[0]
-        taken = self._entries[start:end] if end - start < 256 else self._entries[start : start + 256]
-        more = start + 256
+        """Returns the entries from `index` to `last` inclusive, or to the end of the log.
+
+        It returns only as many as fit into `bytes_max`, but always includes the first of them.
+        """
+        start = index - self._compacted_index - 1
+        end = len(self._entries) if last is None else last - self._compacted_index
+        copied_end = start + _FIRST_SLICE_ENTRIES
+        copied = self._entries[start:end] if end < copied_end else self._entries[start:copied_end]
         while True:
-            room = bytes_max
-            for count, entry in enumerate(taken):
-                room -= len(entry.data) + ENTRY_OVERHEAD_BYTES
-                if room < 0 and count:
-                    return taken[:count]
-            if more >= end:
-                return taken
-            taken += self._entries[more : min(end, more + len(taken))]
-            more = start + len(taken)
+            bytes_left = bytes_max
+            for count, entry in enumerate(copied):
+                bytes_left -= len(entry.data) + ENTRY_OVERHEAD_BYTES
+                if bytes_left < 0 and count:
+                    return copied[:count]
+            if copied_end >= end:
+                return copied
+            copied += self._entries[copied_end : min(end, copied_end + len(copied))]
+            copied_end = start + len(copied)
 
     # Durability.
 
-    def hand_out(self) -> list[Entry]:
-        """The entries that are not durable, for the next Ready."""
-        entries = self._entries[self.durable - self._start[0] :]
-        self._handed = self.last_index if entries else 0
+    def begin_persist(self) -> list[Entry]:
+        """Returns the entries that are not durable yet, for the driver to write."""
+        entries = self._entries[self.durable - self._compacted_index :]
+        self._persisting_index = self.last_index if entries else 0
         return entries
 
-    def made_durable(self) -> None:
-        """The entries of the last `hand_out` are on disk."""
-        if self._handed > self.durable:
-            self.durable = self._handed
-        self._handed = 0
+    def finish_persist(self) -> None:
+        """Records that the entries from the last `begin_persist` are on disk."""
+        if self._persisting_index > self.durable:
+            self.durable = self._persisting_index
+        self._persisting_index = 0
 
-    def take_back(self) -> list[Entry]:
-        """Removes and returns the entries that are not durable. For the only member of a cluster."""
-        lost = self._entries[self.durable - self._start[0] :]
+    def discard_unpersisted(self) -> None:
+        """Removes the entries that are not durable, even if they are marked as committed.
+
+        This is safe only in a cluster of one member, where no other member has seen them.
+        """
         self.commit = min(self.commit, self.durable)
-        self._handed = 0
-        if lost:
+        self._persisting_index = 0
+        if self.durable < self.last_index:
             self.truncate(self.durable + 1)
-        return lost
 
     # Snapshots.
 
-    def install(self, mark: SnapshotMark) -> None:
-        """Replaces the log with a snapshot (paper §7). Ends with `installed` or `not_installed`."""
+    def begin_install(self, mark: SnapshotMark) -> None:
+        """Replaces the log with a snapshot (paper §7). Call `finish_install` or `undo_install` next."""
         term = self.term_at(self.applied)
         assert term is not None
-        self._before = SnapshotMark(self.applied, term, self.configuration_at(self.applied))
-        self._undo = self._start, self._entries, self._configurations, self.durable, self.commit
-        self._start = (mark.index, mark.term)
+        self._applied_before_install = SnapshotMark(self.applied, term, self.configuration_at(self.applied))
+        self._replaced_log = _ReplacedLog(
+            compacted_index=self._compacted_index,
+            compacted_term=self._compacted_term,
+            entries=self._entries,
+            configurations=self._configurations,
+            durable=self.durable,
+            commit=self.commit,
+        )
+        self._compacted_index = mark.index
+        self._compacted_term = mark.term
         self._entries = []
         self._configurations = [(mark.index, mark.configuration)]
         self.durable = self.commit = mark.index
-        self._handed = 0
+        self._persisting_index = 0
 
-    def installed(self) -> None:
-        """The snapshot is installed, and so applied."""
-        self.applied = self._start[0]
-        self._before = self._undo = None
+    def finish_install(self) -> None:
+        """Records that the driver has stored the snapshot and replaced its state machine with it."""
+        self.applied = self._compacted_index
+        self._applied_before_install = self._replaced_log = None
 
-    def not_installed(self) -> None:
-        """The snapshot could not be stored: restores the log as it was before `install`."""
-        assert self._undo is not None
-        self._start, self._entries, self._configurations, self.durable, self.commit = self._undo
-        self._handed = 0
-        self._before = self._undo = None
+    def undo_install(self) -> None:
+        """Restores the log as it was before `begin_install`, because the snapshot could not be stored."""
+        replaced = self._replaced_log
+        assert replaced is not None
+        self._compacted_index = replaced.compacted_index
+        self._compacted_term = replaced.compacted_term
+        self._entries = replaced.entries
+        self._configurations = replaced.configurations
+        self.durable = replaced.durable
+        self.commit = replaced.commit
+        self._persisting_index = 0
+        self._applied_before_install = self._replaced_log = None
 
     def compact(self, index: int) -> None:
-        """Drops applied entries up to `index`, as far as they are durable. Raises: ValueError."""
-        if index > max(self.applied, self._start[0]):
+        """Drops the entries up to `index` from memory, except those that are not durable yet.
+
+        Raises: ValueError if they are not all applied.
+        """
+        if index > max(self.applied, self._compacted_index):
             raise ValueError(f"cannot drop entry {index}: only {self.applied} is applied")
         index = min(index, self.durable)
-        if index <= self._start[0]:
+        if index <= self._compacted_index:
             return
         term = self.term_at(index)
         assert term is not None
-        del self._entries[: index - self._start[0]]
-        self._start = (index, term)
-        configuration = self.configuration_at(index)
-        newer = [each for each in self._configurations if each[0] > index]
-        since = max(since for since, _ in self._configurations if since <= index)
-        self._configurations = [(since, configuration), *newer]
+        del self._entries[: index - self._compacted_index]
+        self._compacted_index = index
+        self._compacted_term = term
+        in_effect = self.configuration_at(index)
+        in_effect_since = max(since for since, _ in self._configurations if since <= index)
+        later = [(since, configuration) for since, configuration in self._configurations if since > index]
+        self._configurations = [(in_effect_since, in_effect), *later]

@@ -1,94 +1,102 @@
-"""Membership changes, by joint consensus. Source: paper §6, thesis §4.3."""
+"""Raft's membership changes on the leader, by joint consensus (Raft paper §6, Ongaro's thesis §4.3).
+
+A change of the voters takes two log entries: first the joint configuration C_old,new, then C_new once that
+is committed. A change of only the learners or of the context (the members' names and addresses) takes one.
+`RaftCore` starts a change, `replication.py` continues it at each commit, and `output.py` finishes it.
+"""
 
 from orchestra.store.raft.encoding import encode_configuration
 from orchestra.store.raft.errors import ChangePending, NotCaughtUp, NotLeader
 from orchestra.store.raft.model import NO_NODE, Configuration, EntryKind, TimeoutNow
 from orchestra.store.raft.progress import ProgressState
-from orchestra.store.raft.roles import become_follower, track_members
-from orchestra.store.raft.state import State, append_own
+from orchestra.store.raft.roles import become_follower, update_followers
+from orchestra.store.raft.state import RaftState, append_as_leader
 
 # A learner that lacks at most this many entries can become a voter (thesis §4.2.1).
 CAUGHT_UP_ENTRIES = 1000
+# The leader keeps sending to a removed member for at most this many election timeouts.
+_REMOVED_FOLLOWER_TIMEOUTS = 4
 
 
-def change(state: State, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
-    """Starts a membership change, and returns the index of its first entry, for `RaftCore.change`."""
+def start_change(state: RaftState, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
+    """Starts a membership change, and returns the index of its first entry. See `RaftCore`."""
     if not state.is_leader:
         raise NotLeader(state.leader)
     if not voters or voters & learners:
         raise ValueError("a cluster needs a voter, and no member can be both voter and learner")
-    now = state.log.configuration
-    if state.node not in now.all_voters:
-        # It is removed, and leads only until the others have the entry.
+    current = state.log.configuration
+    if state.node not in current.all_voters:
+        # This leader has been removed, and leads only until that entry is committed.
         raise NotLeader(NO_NODE)
-    if now.is_joint or state.log.configuration_index > state.log.commit:
+    if current.is_joint or state.log.configuration_index > state.log.commit:
         raise ChangePending("another membership change is in progress: try again in a moment")
     if not state.has_committed_own_term:
-        # Otherwise majorities of two leaders' changes may not overlap (the bug in thesis §4.1).
+        # Otherwise the majorities of this change and of an earlier leader's uncommitted change might not
+        # overlap. This is the known bug in the algorithm of thesis §4.1.
         raise ChangePending("the leader has just been elected: try again in a moment")
-    for node in sorted((voters - now.voters) & now.learners):
+    for node in sorted((voters - current.voters) & current.learners):
         progress = state.followers[node]
         lag = state.log.last_index - progress.match
-        if (
-            progress.state is not ProgressState.REPLICATE
-            or not progress.heard_lately
-            or lag > CAUGHT_UP_ENTRIES
-        ):
+        if progress.state is not ProgressState.REPLICATE or not progress.is_active or lag > CAUGHT_UP_ENTRIES:
             raise NotCaughtUp(f"{node:016x} cannot become a voter yet: it lacks {lag} entries")
-    outgoing = now.voters if voters != now.voters else frozenset()
-    return _append(state, Configuration(voters, outgoing, learners, context))
+    outgoing = current.voters if voters != current.voters else frozenset()
+    return _append_configuration(state, Configuration(voters, outgoing, learners, context))
 
 
-def _append(state: State, configuration: Configuration) -> int:
-    gone = state.log.configuration.everyone - configuration.everyone - {state.node}
-    index = append_own(state, EntryKind.CONFIGURATION, encode_configuration(configuration))
-    for node in sorted(gone):
-        state.leaving[node] = state.now
-    for node in sorted(configuration.everyone & state.leaving.keys()):
-        del state.leaving[node]
-    track_members(state, index)
+def _append_configuration(state: RaftState, configuration: Configuration) -> int:
+    """Appends a configuration entry, updates the set of followers, and returns the entry's index."""
+    removed = state.log.configuration.all_members - configuration.all_members - {state.node}
+    index = append_as_leader(state, EntryKind.CONFIGURATION, encode_configuration(configuration))
+    for node in sorted(removed):
+        state.removed_followers[node] = state.now_tick
+    for node in sorted(configuration.all_members & state.removed_followers.keys()):
+        del state.removed_followers[node]
+    update_followers(state, index)
     return index
 
 
-def after_commit(state: State) -> None:
+def leave_joint_if_committed(state: RaftState) -> None:
     """Appends C_new once C_old,new is committed (paper §6)."""
     log = state.log
     if log.configuration_index > log.commit:
         return
-    now = log.configuration
-    if now.is_joint:
-        _append(state, Configuration(now.voters, frozenset(), now.learners, now.context))
+    current = log.configuration
+    if current.is_joint:
+        _append_configuration(
+            state, Configuration(current.voters, frozenset(), current.learners, current.context)
+        )
 
 
-def leave_if_removed(state: State) -> None:
-    """Steps down if the committed configuration does not have this leader (paper §6)."""
+def step_down_if_removed(state: RaftState) -> None:
+    """Steps down once a configuration is committed in which this leader has no vote (paper §6).
+
+    It first asks the active voter with the longest log to start an election at once.
+    """
     log = state.log
     if state.node in log.configuration.all_voters or log.configuration_index > log.commit:
         return
     successors = [
         (-progress.match, node)
         for node, progress in state.followers.items()
-        if node in log.configuration.voters and progress.heard_lately
+        if node in log.configuration.voters and progress.is_active
     ]
     if successors:
         _, successor = min(successors)
-        state.out.append(TimeoutNow(state.node, successor, state.term))
+        state.outbox.append(TimeoutNow(state.node, successor, state.term))
     become_follower(state, state.term, NO_NODE)
 
 
-def forget_leaving(state: State) -> None:
-    """Stops sending to removed members that know of their removal, or after a while."""
-    oldest = state.now - 4 * state.settings.election_ticks
-    done = [
-        node
-        for node, since in state.leaving.items()
-        if since <= oldest
-        or (
-            state.log.configuration_index <= state.log.commit
-            and state.followers[node].match >= state.log.configuration_index
-            and state.followers[node].commit_sent >= state.log.configuration_index
+def prune_removed_followers(state: RaftState) -> None:
+    """Stops replicating to removed members once they have been sent their committed removal, or time out."""
+    log = state.log
+    expired_tick = state.now_tick - _REMOVED_FOLLOWER_TIMEOUTS * state.settings.election_ticks
+    for node, removed_tick in list(state.removed_followers.items()):
+        progress = state.followers[node]
+        knows_of_removal = (
+            log.configuration_index <= log.commit
+            and progress.match >= log.configuration_index
+            and progress.commit_sent >= log.configuration_index
         )
-    ]
-    for node in done:
-        del state.leaving[node]
-        del state.followers[node]
+        if knows_of_removal or removed_tick <= expired_tick:
+            del state.removed_followers[node]
+            del state.followers[node]

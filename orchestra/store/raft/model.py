@@ -1,20 +1,19 @@
-"""The data types of Raft: entries, messages, settings, and Ready.
+"""The data types of Raft: log entries, messages, settings, and Ready, which is the output of a `RaftCore`.
 
-"The driver" is the program that runs a RaftCore and does its I/O. Member ids are never used again; 0 is no
-member. Terms and indices begin at 1.
+The "driver" is the code that runs a RaftCore and does its I/O (`orchestra.store.replication`). A "node" is
+the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log indexes begin
+at 1. Section numbers refer to the Raft paper and to Ongaro's thesis.
+
+`@record` makes a dataclass that only the type checker treats as frozen, which is faster to construct.
 """
 
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import cached_property
-from typing import NewType
 
 from orchestra.base.records import dataclass, record
 
-NodeId = NewType("NodeId", int)
-Term = NewType("Term", int)
-
-NO_NODE = NodeId(0)
+NO_NODE = 0
 
 
 class EntryKind(IntEnum):
@@ -38,72 +37,76 @@ class Entry:
 
 @record
 class HardState:
-    """The state that has to be durable before any message that relies on it is sent.
+    """The state that has to be durable before any message that relies on it is sent."""
 
-    commit: optional; lets a restarted member apply entries sooner.
-    """
-
+    # The current term.
     term: int = 0
+    # The member that got this member's vote in `term`, or 0.
     vote: int = 0
+    # A lower bound of the commit index. Safety does not need it; it lets a restarted member apply sooner.
     commit: int = 0
 
 
 @dataclass(frozen=True)
 class Configuration:
-    """The members of the cluster. A member uses the newest one in its log, committed or not.
+    """The members of the cluster. A member uses the newest configuration in its log, committed or not.
 
-    outgoing: the voters of C_old during a change (joint consensus), else empty; decisions need a majority of
-    both sets. learners: receive the log and do not vote. context: data of the driver, such as names and
-    addresses. Source: Raft paper §6, thesis §4.3 and §4.2.1.
+    Sources: paper §6, thesis §4.3 and §4.2.1.
     """
 
+    # The voting members. During a change of the voters, these are the new ones (C_new).
     voters: frozenset[int]
+    # The old voters (C_old) during a change, and otherwise empty. Elections and commits then need a majority
+    # of both sets (joint consensus).
     outgoing: frozenset[int] = frozenset()
+    # Members that receive the log but do not vote. None of them is in `voters`.
     learners: frozenset[int] = frozenset()
+    # Opaque to Raft. The driver stores the members' names and addresses here.
     context: bytes = b""
 
     @property
     def is_joint(self) -> bool:
-        """Whether a change is in progress."""
+        """Whether a change of the voters is in progress."""
         return bool(self.outgoing)
 
     @cached_property
     def all_voters(self) -> frozenset[int]:
-        """The voters of both sets."""
+        """The old and the new voters."""
         return self.voters | self.outgoing
 
     @cached_property
-    def everyone(self) -> frozenset[int]:
+    def all_members(self) -> frozenset[int]:
         """All members that receive the log."""
         return self.voters | self.outgoing | self.learners
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotMark:
-    """The last log entry that a snapshot includes, and the configuration at that entry."""
+    """A snapshot's metadata: the last log entry that it includes, and the configuration at that entry."""
 
     index: int
     term: int
     configuration: Configuration
 
 
-# Messages. frm, to: member ids. term: the sender's.
+# Messages. In each, `frm` ("from") and `to` are the member ids of the sender and the receiver, and `term` is
+# the sender's current term unless a comment says otherwise.
 
 
 @dataclass(frozen=True, slots=True)
 class VoteRequest:
-    """RequestVote.
-
-    pre: a pre-vote (thesis §9.6): asks whether the vote would be granted; `term` is the sender's next one.
-    transfer: the leader started this election (thesis §3.10), so its followers vote too.
-    """
+    """A candidate's request for a vote or a pre-vote: the paper's RequestVote."""
 
     frm: int
     to: int
+    # In a pre-vote, this is the term that the sender would start: its current term plus 1.
     term: int
+    # The index and term of the sender's last log entry.
     last_index: int
     last_term: int
+    # True for a pre-vote (thesis §9.6), which only asks whether the vote would be granted.
     pre: bool = False
+    # True in a leadership transfer (thesis §3.10): followers vote even if they have just heard from a leader.
     transfer: bool = False
 
 
@@ -116,34 +119,38 @@ class VoteResponse:
     # In a granted pre-vote, this is the term of the request and not the sender's own.
     term: int
     granted: bool
+    # Whether this answers a pre-vote.
     pre: bool = False
 
 
 @record
 class AppendRequest:
-    """AppendEntries (paper §5.3)."""
+    """The leader's new entries for a follower: the paper's AppendEntries (§5.3)."""
 
     frm: int
     to: int
     term: int
+    # The index and term of the entry before `entries`. The follower refuses unless it has that entry.
     prev_index: int
     prev_term: int
+    # Consecutive entries from `prev_index + 1` on. May be empty.
     entries: Sequence[Entry]
+    # The leader's commit index.
     commit: int
 
 
 @record
 class AppendResponse:
-    """A follower's answer to a message that appends entries."""
+    """A follower's answer to an AppendRequest. An acceptance is sent only after the entries are durable."""
 
     frm: int
     to: int
     term: int
-    # The last entry that is known to match. In a refusal, the prev_index that did not match.
+    # The last entry that is known to match the leader's log. In a refusal, the request's `prev_index`.
     index: int
     refused: bool = False
-    # In a refusal, hint_index and hint_term name the last entry up to `index` whose term is at most
-    # prev_term. The leader tries there next (paper §5.3, the end).
+    # In a refusal, these name the follower's last entry up to `index` whose term is at most the request's
+    # `prev_term`, or have term 0 if it was compacted. The leader tries there next (paper, end of §5.3).
     hint_index: int = 0
     hint_term: int = 0
 
@@ -155,8 +162,10 @@ class Heartbeat:
     frm: int
     to: int
     term: int
+    # The leader's commit index, limited to the last entry that this follower has acknowledged.
     commit: int
-    # The responses to a round confirm the leadership, which reads wait for (thesis §6.4).
+    # Numbers the broadcasts of heartbeats that linearizable reads wait for. When a majority has answered a
+    # round, the sender was still the leader when that round began (thesis §6.4).
     round: int = 0
 
 
@@ -168,44 +177,46 @@ class HeartbeatResponse:
     to: int
     term: int
     round: int = 0
-    # The last entry that matches in memory, while that is not durable; else 0. It counts for no commit: it
-    # only tells the leader where to go on, so that the follower keeps up although its disk does not.
+    # The last entry that matches the leader's log, if the follower has it only in memory; otherwise 0. It
+    # does not count towards a commit. It lets the leader keep sending to a follower with a slow disk.
     received: int = 0
     # Whether the follower's disk is full, or hangs.
     stalled: bool = False
-    # See State.cold.
+    # Whether the follower's master is still filling its caches, so that it is a poor choice as next leader.
     cold: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotChunk:
-    """InstallSnapshot (paper §7), one chunk. sequence: from 0.
-
-    stream: identifies one transfer of a snapshot; ascending within a leader's term.
-    """
+    """One chunk of a snapshot that the leader sends to a follower: the paper's InstallSnapshot (§7)."""
 
     frm: int
     to: int
     term: int
     mark: SnapshotMark
+    # The position of this chunk in the snapshot, from 0.
     sequence: int
     data: bytes
+    # Whether this is the snapshot's last chunk.
     last: bool
+    # Identifies one attempt to send a snapshot. Later attempts within a term have higher numbers.
     stream: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotResponse:
-    """A follower's report on the transfer of the snapshot at `index`."""
+    """A follower's answer to a SnapshotChunk."""
 
     frm: int
     to: int
     term: int
+    # The index in the snapshot's mark.
     index: int
     # How many chunks of the snapshot are durable.
     received: int
     # Whether the snapshot is installed, or not needed.
     done: bool = False
+    # The `stream` of the chunk that this answers.
     stream: int = 0
     # Whether the chunks were discarded because the disk is full.
     refused: bool = False
@@ -213,7 +224,7 @@ class SnapshotResponse:
 
 @record
 class ReadRequest:
-    """A follower asks the leader for a read index. id: chosen by the follower."""
+    """A follower's request for a read index (thesis §6.4). The follower chooses the `id`."""
 
     frm: int
     to: int
@@ -228,14 +239,15 @@ class ReadResponse:
     frm: int
     to: int
     term: int
+    # The `id` of the ReadRequest.
     id: int
-    # The follower may read once it has applied this entry. 0 means that it has to ask again.
+    # The follower may read once it has applied the entry at this index. 0 means that it has to ask again.
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """The leader transfers its leadership: start an election at once (thesis §3.10)."""
+    """The leader asks the receiver to start an election at once, to take over from it (thesis §3.10)."""
 
     frm: int
     to: int
@@ -257,7 +269,7 @@ Message = (
 )
 
 
-class Role(IntEnum):
+class RaftRole(IntEnum):
     """The role of a member in a term."""
 
     FOLLOWER = 0
@@ -268,77 +280,87 @@ class Role(IntEnum):
 
 @record
 class ReadState:
-    """The answer to `RaftCore.read`. index: None if there is no leader, or it has changed: ask again."""
+    """The result of `RaftCore.read_index`."""
 
+    # The id that the driver passed to that call.
     id: int
+    # The read may be served once the entry at this index is applied. None means that the driver has to ask
+    # again, for example because there is no leader or the leader has changed.
     index: int | None
 
 
 @record
 class Ready:
-    """What the driver has to do, in the order of the fields. Then it calls `advance`.
+    """A batch of work for the driver, to be done in the order of the fields, before `RaftCore.advance`."""
 
-    send_now: send before writing to disk (thesis §10.2.1).
-    hard_state, entries: make durable with one sync. Entries replace the log from the first one's index on.
-    must_sync: False if only the commit index has changed.
-    chunks: of a snapshot; write them in order. Sequence 0 begins a new snapshot.
-    install: the snapshot is complete: replace state and log with it.
-    send_after_sync: send once all of the above is durable.
-    committed: apply, in order. reads: each may read once its index is applied.
-    snapshots_wanted: members that need a snapshot: call `RaftCore.offer_snapshot`.
-    """
-
+    # Messages that may be sent before the write to disk (thesis §10.2.1).
     send_now: Sequence[Message] = ()
+    # Persist these two with one sync. `hard_state` is None if it need not be written. The entries replace
+    # the stored log from the index of the first one on.
     hard_state: HardState | None = None
     entries: Sequence[Entry] = ()
+    # Whether the write needs a sync. False if at most the commit index has changed.
     must_sync: bool = False
+    # Chunks of a snapshot from the leader, to be written in order. Sequence number 0 begins a new snapshot.
     chunks: Sequence[SnapshotChunk] = ()
+    # Set if `chunks` completes the snapshot. Replace the state machine and the stored log with it.
     install: SnapshotMark | None = None
+    # Messages to send once all of the above is durable.
     send_after_sync: Sequence[Message] = ()
+    # Committed entries to apply, in order.
     committed: Sequence[Entry] = ()
+    # The results of `RaftCore.read_index`.
     reads: Sequence[ReadState] = ()
+    # The followers that need a snapshot. Call `RaftCore.offer_snapshot` for each.
     snapshots_wanted: Sequence[int] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class FollowerProgress:
-    """A follower as the leader sees it. state: probe, replicate or snapshot.
-
-    active: it was heard from lately, and its disk takes writes.
-    """
+    """A read-only copy of what the leader knows about one follower."""
 
     node: int
+    # The index of the last entry that the follower is known to have on disk.
     match: int
+    # The index of the next entry to send to it.
     next: int
+    # How the leader sends to it: "probe", "replicate" or "snapshot". See `progress.ProgressState`.
     state: str
-    active: bool
+    # Whether the leader has recently heard from it, and its disk accepts writes.
+    is_healthy: bool
     is_learner: bool
 
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:
-    """The timing and the bounds of one member's RaftCore."""
+    """The timeouts and limits of one member's RaftCore. A tick is one call of `RaftCore.tick`."""
 
+    # The id of this member.
     node: int
     # The election timeout is random, between this and twice as long.
     election_ticks: int = 10
+    # The interval between the leader's heartbeats.
     heartbeat_ticks: int = 2
+    # Whether each election begins with a pre-vote (thesis §9.6).
     pre_vote: bool = True
+    # Whether a leader steps down after an election timeout without contact with a majority, and followers
+    # of a live leader ignore vote requests (etcd's CheckQuorum).
     check_quorum: bool = True
-    # Whether a leader that a majority has answered within election_ticks reads without asking again. This is
-    # correct only if all clocks run at nearly the same speed (thesis §6.4.1).
+    # Whether a leader that has heard from a majority within `election_ticks` serves reads without another
+    # round of heartbeats. This is correct only if all clocks run at nearly the same speed (thesis §6.4.1).
     lease_reads: bool = False
-    # Bounds the entries of one message.
+    # Limits the size of the entries in one AppendRequest.
     append_bytes_max: int = 512 * 1024
-    # These two bound the unanswered messages to one follower, in number and in bytes.
+    # These two limit the unanswered AppendRequests to one follower, in number and in size.
     inflight_max: int = 64
     inflight_bytes_max: int = 8 * 1024 * 1024
-    # Bounds the uncommitted entries of a leader.
+    # Limits the size of a leader's uncommitted entries.
     uncommitted_bytes_max: int = 64 * 1024 * 1024
-    # Bounds the entries that a follower takes while its disk is busy with one Ready.
+    # Limits the size of the entries that a follower accepts while its disk is busy with one Ready.
     unwritten_bytes_max: int = 32 * 1024 * 1024
-    # Bounds the committed entries of one Ready.
+    # Limits the size of the committed entries in one Ready.
     apply_bytes_max: int = 1024 * 1024
-    # Bounds the unanswered snapshot chunks to one follower.
+    # Limits the number of unanswered snapshot chunks to one follower.
     snapshot_window: int = 8
+    # Limits the number of reads that are queued for a read index.
     reads_waiting_max: int = 4096

@@ -1,10 +1,14 @@
-"""Makes each Ready, and handles its completion."""
+"""Builds Raft's output, the Ready, and updates the state when that work is done. `RaftCore` calls it.
+
+A Ready lists what the "driver", which does Raft's I/O, has to persist, send and apply. An "interim" Ready has
+only work that needs no disk. The driver processes those while it waits for a slow write of the current Ready.
+Section numbers refer to Ongaro's Raft thesis.
+"""
 
 from dataclasses import replace
 
-from orchestra.base.records import dataclass
 from orchestra.store.raft.election import announce_term
-from orchestra.store.raft.membership import forget_leaving, leave_if_removed
+from orchestra.store.raft.membership import prune_removed_followers, step_down_if_removed
 from orchestra.store.raft.model import (
     AppendResponse,
     Entry,
@@ -19,133 +23,144 @@ from orchestra.store.raft.model import (
     VoteResponse,
 )
 from orchestra.store.raft.reads import flush_reads
-from orchestra.store.raft.replication import advance_commit, commit, send_entries
-from orchestra.store.raft.roles import track_members
+from orchestra.store.raft.replication import advance_commit, commit_through, send_entries
+from orchestra.store.raft.roles import update_followers
 from orchestra.store.raft.snapshots import send_chunks
-from orchestra.store.raft.state import State
+from orchestra.store.raft.state import RaftState
 
-# Messages that rely on durable state. All others may be sent before the sync, unless the term has changed
-# (thesis §10.2.1).
+# Messages that rely on durable state. All others may be sent before the sync, unless the term or the vote has
+# changed (thesis §10.2.1).
 _NEED_SYNC = (AppendResponse, SnapshotResponse, VoteRequest, VoteResponse)
-# The most messages that wait for the next sync. Later ones say all that earlier ones did.
-_HELD_MAX = 64
+# The most messages that are held back until the next sync. Older ones are dropped: later acknowledgements
+# include earlier ones.
+_HELD_MESSAGES_MAX = 64
 
 
-def make_ready(state: State) -> Ready | None:
+def make_ready(state: RaftState) -> Ready | None:
     """Collects what the driver has to do next, or returns None if there is nothing, for `RaftCore.ready`."""
     if state.is_leader:
-        _lead(state)
+        _do_leader_work(state)
     flush_reads(state)
     log = state.log
-    changed = state.is_vote_unsaved
-    entries = log.hand_out()
+    is_vote_unsaved = state.is_vote_unsaved
+    entries = log.begin_persist()
     state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
-        # They are applied after the sync, so the only member can commit them now.
-        commit(state, log.last_index)
-    # The commit index is written only along with something else.
-    known = min(log.commit, log.durable)
+        # The driver applies entries only after the sync, so the only member can mark them as committed now.
+        commit_through(state, log.last_index)
+    # A new commit index alone causes no write. It is stored together with a new term, vote or entries.
+    durable_commit = min(log.commit, log.durable)
     hard_state = None
-    if changed or (entries and known != state.saved.commit and not state.is_alone):
-        hard_state = HardState(state.term, state.vote, known)
-    committed = _to_apply(state)
+    if is_vote_unsaved or (
+        entries and durable_commit != state.saved_hard_state.commit and not state.is_alone
+    ):
+        hard_state = HardState(state.term, state.vote, durable_commit)
+    committed = _entries_to_apply(state)
     if not (
         entries
         or committed
         or hard_state
-        or state.out
+        or state.outbox
         or state.reads.answers
         or state.chunks
-        or state.install
+        or state.pending_snapshot
         or state.snapshots_wanted
     ):
         return None
-    now, after = _split(state.out, changed)
+    send_now, send_after_sync = _split_by_sync(state.outbox, is_vote_unsaved)
     ready = Ready(
-        send_now=now,
+        send_now=send_now,
         hard_state=hard_state,
         entries=entries,
-        must_sync=bool(entries or changed or state.chunks or state.install),
+        must_sync=bool(entries or is_vote_unsaved or state.chunks or state.pending_snapshot),
         chunks=state.chunks,
-        install=state.install,
-        send_after_sync=after,
+        install=state.pending_snapshot,
+        send_after_sync=send_after_sync,
         committed=committed,
         reads=state.reads.answers,
         snapshots_wanted=state.snapshots_wanted,
     )
-    state.out = []
+    state.outbox = []
     state.chunks = []
     state.snapshots_wanted = []
     state.reads.answers = []
     return ready
 
 
-def _to_apply(state: State) -> list[Entry]:
+def _entries_to_apply(state: RaftState) -> list[Entry]:
     log = state.log
-    if log.commit > log.applied and state.install is None:
+    if log.commit > log.applied and state.pending_snapshot is None:
         return log.slice(log.applied + 1, state.settings.apply_bytes_max, log.commit)
     return []
 
 
-def only_writes(state: State, ready: Ready) -> Ready:
-    """Takes back what need not wait for the disk, for `make_interim` to hand out. Returns the rest."""
+def split_off_interim_work(state: RaftState, ready: Ready) -> Ready:
+    """Returns `ready` without its work that needs no disk. That work is queued for an interim Ready."""
     if not (ready.committed or ready.reads or ready.snapshots_wanted):
         return ready
     state.reads.answers[:0] = ready.reads
     state.snapshots_wanted[:0] = ready.snapshots_wanted
+    # Committed entries need no queue: they are offered again until they are applied.
     return replace(ready, committed=(), reads=(), snapshots_wanted=())
 
 
-def make_interim(state: State) -> Ready | None:
-    """Collects what relies on no write of this member, for `RaftCore.interim`.
+def make_interim_ready(state: RaftState) -> Ready | None:
+    """Collects the work that relies on no write of this member, for `RaftCore.interim_ready`.
 
     A committed entry is durable on a majority, so it may be applied before it is durable here (thesis
     §10.2.1).
     """
     if state.is_leader:
-        _lead(state)
+        _do_leader_work(state)
     flush_reads(state)
     announce_term(state)
-    now: list[Message] = []
+    send_now: list[Message] = []
     held: list[Message] = []
-    for message in state.out:
-        (held if _waits_for_disk(state, message) else now).append(message)
-    state.out = held[-_HELD_MAX:]
-    committed = _to_apply(state)
+    for message in state.outbox:
+        if _waits_for_disk(state, message):
+            held.append(message)
+        else:
+            send_now.append(message)
+    state.outbox = held[-_HELD_MESSAGES_MAX:]
+    committed = _entries_to_apply(state)
     reads = state.reads.answers
-    wanted = state.snapshots_wanted
-    if not (now or committed or reads or wanted):
+    snapshots_wanted = state.snapshots_wanted
+    if not (send_now or committed or reads or snapshots_wanted):
         return None
     state.snapshots_wanted = []
     state.reads.answers = []
-    return Ready(send_now=now, committed=committed, reads=reads, snapshots_wanted=wanted)
+    return Ready(send_now=send_now, committed=committed, reads=reads, snapshots_wanted=snapshots_wanted)
 
 
-def _waits_for_disk(state: State, message: Message) -> bool:
+def _waits_for_disk(state: RaftState, message: Message) -> bool:
     if isinstance(message, VoteResponse) and not message.granted:
         return False
     if isinstance(message, VoteRequest | VoteResponse):
-        # A pre-vote promises nothing. But one that overtook a vote would end the election that this is for.
+        # A pre-vote promises nothing, so it needs no sync. But it must not overtake a real vote that is
+        # still being written, because it would disrupt the election for which that vote is cast.
         return not message.pre or state.is_vote_unsaved
     if isinstance(message, AppendResponse):
         return not message.refused
     if isinstance(message, SnapshotResponse):
         return True
-    # Only a lone voter leads before its term is durable. What a follower says here is true in any case.
+    # A leader's messages wait until its term is durable; only a sole voter can lead before that. A follower's
+    # heartbeat responses and read requests promise nothing that a crash could lose.
     return state.is_vote_unsaved and not isinstance(message, HeartbeatResponse | ReadRequest)
 
 
-def _lead(state: State) -> None:
+def _do_leader_work(state: RaftState) -> None:
+    """Queues the leader's entries and snapshot chunks for sending, and completes removals of members."""
     if state.followers:
         send_entries(state)
         send_chunks(state)
-    if state.leaving:
-        forget_leaving(state)
-    leave_if_removed(state)
+    if state.removed_followers:
+        prune_removed_followers(state)
+    step_down_if_removed(state)
 
 
-def _split(messages: list[Message], changed: bool) -> tuple[list[Message], list[Message]]:
-    if changed:
+def _split_by_sync(messages: list[Message], is_vote_unsaved: bool) -> tuple[list[Message], list[Message]]:
+    """Returns the messages that may be sent before the sync, and those that have to wait for it."""
+    if is_vote_unsaved:
         return [], messages
     if not messages:
         return messages, []
@@ -155,49 +170,51 @@ def _split(messages: list[Message], changed: bool) -> tuple[list[Message], list[
     return [message for message in messages if not isinstance(message, _NEED_SYNC)], after
 
 
-def done(state: State, ready: Ready) -> None:
+def advance(state: RaftState, ready: Ready) -> None:
     """Records that the driver has done all of a Ready, for `RaftCore.advance`."""
     log = state.log
     if ready.hard_state is not None:
-        state.saved = ready.hard_state
+        state.saved_hard_state = ready.hard_state
     if ready.install is not None:
-        state.install = None
-        log.installed()
+        state.pending_snapshot = None
+        log.finish_install()
     if ready.entries:
-        log.made_durable()
+        log.finish_persist()
         if state.is_leader:
             advance_commit(state)
     if ready.committed:
         log.applied = max(log.applied, ready.committed[-1].index)
 
 
-@dataclass(slots=True)
-class _Cut:
-    """Limits the index of reads to the end of a log that has become shorter."""
-
-    index: int
-
-    def __call__(self, read: ReadState) -> ReadState:
-        return read if read.index is None or read.index <= self.index else ReadState(read.id, self.index)
+def _limit_read_index(read: ReadState, last_index: int) -> ReadState:
+    """Lowers the index that a read waits for to `last_index`, after later entries were discarded."""
+    if read.index is None or read.index <= last_index:
+        return read
+    return ReadState(read.id, last_index)
 
 
-def take_back(state: State, ready: Ready) -> bool:
+def discard_unpersisted(state: RaftState, ready: Ready) -> bool:
     """Removes entries that could not be written from the log, for `RaftCore.discard_unpersisted`.
 
-    Returns False if they have to stay. Only the sole member of a cluster can take entries back.
+    Returns False if they have to stay. Only the sole member of a cluster can discard entries, and only once
+    its term and the first entry of that term are durable. The rest of `ready` is queued for the next Ready.
     """
     log = state.log
     if not (
-        state.is_leader and state.is_alone and ready.hard_state is None and log.durable >= state.term_start
+        state.is_leader
+        and state.is_alone
+        and ready.hard_state is None
+        and log.durable >= state.term_start_index
     ):
         return False
-    if log.configuration_at(log.durable).everyone != {state.node}:
+    if log.configuration_at(log.durable).all_members != {state.node}:
         return False
-    state.pending_bytes = 0
-    log.take_back()
-    track_members(state, log.last_index + 1)
-    cut = _Cut(log.last_index)
-    state.reads.answers = [cut(read) for read in [*ready.reads, *state.reads.answers]]
-    state.out = [*ready.send_now, *ready.send_after_sync, *state.out]
+    state.uncommitted_bytes = 0
+    log.discard_unpersisted()
+    # One of the discarded entries may have been a configuration.
+    update_followers(state, log.last_index + 1)
+    reads = [*ready.reads, *state.reads.answers]
+    state.reads.answers = [_limit_read_index(read, log.last_index) for read in reads]
+    state.outbox = [*ready.send_now, *ready.send_after_sync, *state.outbox]
     state.snapshots_wanted = [*ready.snapshots_wanted, *state.snapshots_wanted]
     return True

@@ -1,159 +1,207 @@
-"""The progress of each follower, as its leader tracks it."""
+"""What a Raft leader knows about each follower's log, and what it has sent: etcd's `tracker.Progress`.
+
+The leader has one Progress for each other member, in `RaftState.followers`, and starts with new ones in each
+term. `replication.py` and `snapshots.py` update them. Section numbers refer to the Raft paper and to Ongaro's
+thesis.
+"""
 
 from collections import deque
 from collections.abc import Iterator
 from enum import Enum
+from typing import NamedTuple
 
 from orchestra.store.raft.model import SnapshotMark
 
 
 class ProgressState(Enum):
-    """How the leader sends entries, as in etcd's raft.
+    """How the leader sends entries to a follower."""
 
-    PROBE: one message at a time, until it knows the last entry that both logs have. REPLICATE: without
-    waiting for answers. SNAPSHOT: the entries that the follower needs were dropped; it gets a snapshot first.
-    """
-
+    # The last entry that both logs have in common is unknown. The leader sends one message at a time.
     PROBE = "probe"
+    # The follower keeps up. The leader sends entries without waiting for responses.
     REPLICATE = "replicate"
+    # The entries that the follower needs were compacted. The leader sends a snapshot, and no entries.
     SNAPSHOT = "snapshot"
 
 
-class Sending:
-    """A snapshot that is sent to a follower. window: chunks without an answer."""
+class SentChunk(NamedTuple):
+    """A chunk of a snapshot that is kept until the follower acknowledges it, in case it has to be resent."""
+
+    sequence: int
+    data: bytes
+    is_last: bool
+
+
+class OutgoingSnapshot:
+    """One attempt to send a snapshot to a follower, in chunks that are numbered from 0.
+
+    Invariant: `window` holds exactly the chunks from number `acknowledged` to `next_sequence - 1`.
+    """
 
     __slots__ = (
-        "ahead",
-        "attempts",
+        "acknowledged",
+        "all_sent",
         "chunks",
-        "confirmed",
-        "done",
         "mark",
-        "quiet_ticks",
-        "sequence",
+        "next_data",
+        "next_sequence",
+        "resends",
         "stream",
+        "ticks_without_progress",
         "window",
     )
 
     def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
-        """Begins the transfer of the snapshot at `mark`, whose data `chunks` yields."""
+        # The snapshot's last index and term, and the configuration there.
         self.mark = mark
+        # Yields the data of the chunks that have not been read yet.
         self.chunks = chunks
+        # Identifies this attempt in the messages, so that responses to earlier attempts are ignored.
         self.stream = stream
-        self.sequence = 0
-        self.confirmed = 0
-        self.ahead: bytes | None = None
-        self.done = False
-        self.window: deque[tuple[int, bytes, bool]] = deque()
-        self.quiet_ticks = 0
-        self.attempts = 0
+        # The number of the next chunk to send.
+        self.next_sequence = 0
+        # How many chunks the follower has acknowledged.
+        self.acknowledged = 0
+        # The data of the next chunk to send; None before the first chunk and after the last. The leader
+        # reads one chunk ahead, because it has to flag the last chunk.
+        self.next_data: bytes | None = None
+        # Whether every chunk has been sent at least once.
+        self.all_sent = False
+        # The chunks that are sent but not acknowledged, oldest first.
+        self.window: deque[SentChunk] = deque()
+        # Ticks since the follower last acknowledged a new chunk, or since the window was last resent.
+        self.ticks_without_progress = 0
+        # How often the window was resent since the last new acknowledgement. It lengthens the timeout.
+        self.resends = 0
 
 
 class Progress:
-    """What the leader knows about one follower's log, and what it has sent to it."""
+    """What the leader knows about one follower's log, and what it has sent to that follower.
+
+    Invariants:
+
+    - `match < next`, and `match` never decreases.
+    - Only `match` counts towards the commit index. `received` only decides what is sent next.
+    - `probe_sent` is True only in state PROBE, `_inflight` is non-empty only in state REPLICATE, and
+      `outgoing_snapshot` is set only in state SNAPSHOT. Each change of state resets all three.
+    - `_inflight_bytes` is the sum of the sizes in `_inflight`.
+    """
 
     __slots__ = (
-        "_bytes",
         "_inflight",
-        "active",
+        "_inflight_bytes",
         "cold",
         "commit_sent",
         "match",
         "must_send",
         "next",
-        "paused",
+        "outgoing_snapshot",
+        "previously_active",
+        "probe_sent",
         "received",
-        "refusals",
-        "sending",
+        "recent_active",
         "snapshot_after_tick",
+        "snapshot_refusals",
         "stalled",
         "state",
-        "was_active",
     )
 
     def __init__(self, next_index: int) -> None:
         """Starts by probing the follower at `next_index` (paper §5.3)."""
-        # The last entry that the follower is known to have.
+        # The index of the last entry that the follower is known to have on disk: the paper's matchIndex.
         self.match = 0
-        # The last entry that it has in memory only, 0 if there is none. It loses that in a restart.
+        # The next three fields are copied from the follower's last heartbeat response.
+        # The index of the last entry that the follower has only in memory, or 0. A restart loses those.
         self.received = 0
-        # Whether its disk is full, or hangs.
+        # Whether the follower's disk is full, or hangs.
         self.stalled = False
-        # See State.cold.
+        # Whether the follower's master is still filling its caches, which makes it a poor next leader.
         self.cold = False
-        # The next entry to send.
+        # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
+        # entries are sent, before they are acknowledged.
         self.next = next_index
         self.state = ProgressState.PROBE
-        # Whether the leader has heard from the follower since its last quorum check (thesis §6.2).
-        self.active = True
-        # The same for the period before that check.
-        self.was_active = False
-        self.paused = False
-        # Whether to send a message even without new entries, to learn what the follower has.
+        # Whether the leader has heard from the follower since the last quorum check. That check runs once per
+        # election timeout, and makes a leader without a majority step down (thesis §6.2).
+        self.recent_active = True
+        # The value that `recent_active` had at the last quorum check, which reset it.
+        self.previously_active = False
+        # Whether a probe is unanswered. No other is sent until a response or a heartbeat response arrives.
+        self.probe_sent = False
+        # Whether to send an append message even without new entries, to learn what the follower has.
         self.must_send = False
+        # The commit index that the follower can learn from the last append message sent to it.
         self.commit_sent = 0
-        self.sending: Sending | None = None
+        # The snapshot that is being sent. In state SNAPSHOT it is None until the snapshot is provided by
+        # `RaftCore.offer_snapshot`.
+        self.outgoing_snapshot: OutgoingSnapshot | None = None
+        # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0
-        self.refusals = 0
+        # How many snapshots in a row the follower has refused for lack of space. Each doubles that delay.
+        self.snapshot_refusals = 0
+        # For each unanswered append message, oldest first: the index of its last entry, and its size in
+        # bytes.
         self._inflight: deque[tuple[int, int]] = deque()
-        self._bytes = 0
+        self._inflight_bytes = 0
 
     @property
-    def heard_lately(self) -> bool:
-        """Whether the leader has heard from it, now or before the last quorum check."""
-        return self.active or self.was_active
+    def is_active(self) -> bool:
+        """Whether the leader has heard from the follower within the last one or two election timeouts."""
+        return self.recent_active or self.previously_active
 
     @property
-    def is_working(self) -> bool:
-        """Whether the leader has heard from it lately, and its disk takes writes."""
-        return self.heard_lately and not self.stalled
+    def is_healthy(self) -> bool:
+        """Whether the follower is active, and its disk accepts writes."""
+        return self.is_active and not self.stalled
 
-    def probe(self) -> None:
-        """Sends one message at a time, from the last match on."""
-        self._become(ProgressState.PROBE)
+    def become_probe(self) -> None:
+        """Changes to state PROBE, and continues after the last entry that the follower has reported."""
+        self._reset_state(ProgressState.PROBE)
         self.next = max(self.match, self.received) + 1
 
-    def replicate(self) -> None:
-        """Sends without waiting."""
-        self._become(ProgressState.REPLICATE)
+    def become_replicate(self) -> None:
+        """Changes to state REPLICATE, and continues after the last entry that the follower has reported."""
+        self._reset_state(ProgressState.REPLICATE)
         self.next = max(self.match, self.received) + 1
 
-    def want_snapshot(self) -> None:
-        """Waits until the follower has a snapshot."""
-        self._become(ProgressState.SNAPSHOT)
+    def become_snapshot(self) -> None:
+        """Changes to state SNAPSHOT."""
+        self._reset_state(ProgressState.SNAPSHOT)
 
-    def _become(self, state: ProgressState) -> None:
+    def _reset_state(self, state: ProgressState) -> None:
         self.state = state
-        self.paused = self.must_send = False
-        self.sending = None
+        self.probe_sent = self.must_send = False
+        self.outgoing_snapshot = None
         self._inflight.clear()
-        self._bytes = 0
+        self._inflight_bytes = 0
 
-    def matched(self, index: int) -> bool:
-        """The follower has all entries up to `index`. Whether `match` has changed."""
+    def update_match(self, index: int) -> bool:
+        """Records that the follower has all entries up to `index` on disk. Returns whether `match` rose."""
         self.next = max(self.next, index + 1)
         if index <= self.match:
             return False
         self.match = index
         return True
 
-    # Flow control: thesis §10.2.1 (pipelining).
+    # Flow control for pipelined append messages (thesis §10.2).
 
-    def sent(self, last: int, size: int) -> None:
-        """A message up to entry `last` was sent."""
-        self._inflight.append((last, size))
-        self._bytes += size
+    def add_inflight(self, last_index: int, size: int) -> None:
+        """Records an append message that ends with entry `last_index` and has `size` bytes."""
+        self._inflight.append((last_index, size))
+        self._inflight_bytes += size
 
-    def arrived(self, index: int) -> None:
-        """Messages up to `index` were answered."""
+    def free_inflight_through(self, index: int) -> None:
+        """Records that the follower has received the append messages that end at or before `index`."""
         while self._inflight and self._inflight[0][0] <= index:
-            self._bytes -= self._inflight.popleft()[1]
+            _, size = self._inflight.popleft()
+            self._inflight_bytes -= size
 
-    def forget_oldest(self) -> None:
-        """Allows one more message, as an unanswered one may be lost."""
+    def free_oldest_inflight(self) -> None:
+        """Stops counting the oldest unanswered message, which may be lost, so that another can be sent."""
         if self._inflight:
-            self._bytes -= self._inflight.popleft()[1]
+            _, size = self._inflight.popleft()
+            self._inflight_bytes -= size
 
-    def is_full(self, messages_max: int, bytes_max: int) -> bool:
-        """Whether no more may be sent before an answer."""
-        return len(self._inflight) >= messages_max or self._bytes >= bytes_max
+    def is_inflight_full(self, messages_max: int, bytes_max: int) -> bool:
+        """Returns whether the leader has to wait for a response before it sends more entries."""
+        return len(self._inflight) >= messages_max or self._inflight_bytes >= bytes_max

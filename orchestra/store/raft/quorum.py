@@ -1,4 +1,8 @@
-"""Majorities. During a membership change both the old and the new voters need one (paper §6)."""
+"""Raft's majority calculations, for elections, the commit index and the confirmation of reads.
+
+During a membership change (joint consensus), a decision needs a majority of the new voters and also of the
+old, "outgoing" ones. Section numbers refer to the Raft paper.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -6,35 +10,40 @@ from orchestra.store.raft.model import Configuration
 
 
 def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]) -> int:
-    """The highest number that a majority has reached; members not in `reached` count as 0.
+    """Returns the highest value that a majority of the voters has reached or exceeded.
 
-    Source: paper §5.3 (commit), §6 (joint consensus).
+    `reached` maps member ids to a log index, or to the number of a round of heartbeats. A missing member
+    counts as 0. Source: paper §5.3 (commit), §6 (joint consensus).
     """
-    index = _reached(configuration.voters, reached)
-    return min(index, _reached(configuration.outgoing, reached)) if configuration.outgoing else index
+    index = _reached_by_majority_of(configuration.voters, reached)
+    return (
+        min(index, _reached_by_majority_of(configuration.outgoing, reached))
+        if configuration.outgoing
+        else index
+    )
 
 
-def _reached(voters: Iterable[int], reached: Mapping[int, int]) -> int:
+def _reached_by_majority_of(voters: Iterable[int], reached: Mapping[int, int]) -> int:
     ascending = sorted(reached.get(voter, 0) for voter in voters)
     return ascending[(len(ascending) - 1) // 2] if ascending else 0
 
 
-def decided(configuration: Configuration, votes: Mapping[int, bool]) -> bool | None:
-    """True if the votes win, False if they can no longer win, else None.
+def vote_result(configuration: Configuration, votes: Mapping[int, bool]) -> bool | None:
+    """Returns True if a vote is won, False if it can no longer be won, and None if it is still open.
 
-    Source: paper §5.2, §6.
+    `votes` maps the ids of the members that have answered to their vote. Source: paper §5.2, §6.
     """
-    sides = [_decided(configuration.voters, votes)]
+    results = [_vote_result_among(configuration.voters, votes)]
     if configuration.outgoing:
-        sides.append(_decided(configuration.outgoing, votes))
-    if False in sides:
+        results.append(_vote_result_among(configuration.outgoing, votes))
+    if False in results:
         return False
-    return None if None in sides else True
+    return None if None in results else True
 
 
-def _decided(voters: frozenset[int], votes: Mapping[int, bool]) -> bool | None:
+def _vote_result_among(voters: frozenset[int], votes: Mapping[int, bool]) -> bool | None:
     majority = len(voters) // 2 + 1
     if sum(votes.get(voter, False) for voter in voters) >= majority:
         return True
-    open_votes = sum(votes.get(voter, True) for voter in voters)
-    return None if open_votes >= majority else False
+    granted_or_missing = sum(votes.get(voter, True) for voter in voters)
+    return None if granted_or_missing >= majority else False

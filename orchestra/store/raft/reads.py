@@ -1,6 +1,13 @@
-"""Linearizable reads without log entries.
+"""Linearizable reads without log entries (ReadIndex), and the heartbeats that confirm them.
 
-`state.Reads` has the stages of a read. Source: thesis §6.4 (read index), §6.4.1 (leases).
+The leader notes its commit index, the "read index", and broadcasts a numbered round of heartbeats. When a
+majority has answered that round, it knows that it was still the leader, and returns the index. A follower
+forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while it has a
+recent confirmation.
+
+`RaftCore` and `output.py` call these functions, and `state.ReadIndexState` documents the queues. Results are
+collected in `answers`, where an index of None means that the read has to be requested again. Source: Ongaro's
+Raft thesis, §6.4 (read index) and §6.4.1 (leases).
 """
 
 from orchestra.store.raft.model import (
@@ -11,17 +18,23 @@ from orchestra.store.raft.model import (
     ReadResponse,
     ReadState,
 )
-from orchestra.store.raft.quorum import decided, reached_by_majority
-from orchestra.store.raft.state import State
+from orchestra.store.raft.quorum import reached_by_majority, vote_result
+from orchestra.store.raft.state import RaftState
 
-# A follower's request ids begin at random, so that answers to its earlier process do not match.
-_FIRST_IDS = 1 << 32
-# A follower waits this many election timeouts for the leader's answer.
+# A follower's first request id is one of this many random values, so that late responses to requests from
+# before a restart match no new request.
+_FIRST_ID_CHOICES = 1 << 32
+# The random value is shifted by this many bits, which leaves room for the ids that follow it.
+_REQUEST_COUNTER_BITS = 31
+# A follower waits this many election timeouts for the leader's response.
 _ANSWER_TIMEOUTS = 10
+# A lease ends this many ticks before an election timeout, because the followers' ticks happen at other
+# moments, and may be slightly faster.
+_LEASE_MARGIN_TICKS = 2
 
 
-def request_read(state: State, id: int) -> None:
-    """Queues a request for a read index, for `RaftCore.read`.
+def request_read(state: RaftState, id: int) -> None:
+    """Queues a request for a read index, for `RaftCore.read_index`.
 
     It is answered at once, without an index, if no leader is known or too many reads wait.
     """
@@ -31,133 +44,138 @@ def request_read(state: State, id: int) -> None:
             reads.answers.append(ReadState(id, None))
         else:
             reads.waiting.append((NO_NODE, id))
-    elif state.leader == NO_NODE or len(reads.fresh) >= state.settings.reads_waiting_max:
+    elif state.leader == NO_NODE or len(reads.to_forward) >= state.settings.reads_waiting_max:
         reads.answers.append(ReadState(id, None))
     else:
-        reads.fresh.append(id)
+        reads.to_forward.append(id)
 
 
-def handle_read_request(state: State, message: ReadRequest) -> None:
-    """A follower's read. It waits until an entry of this term is committed (thesis §6.4, step 1)."""
+def handle_read_request(state: RaftState, message: ReadRequest) -> None:
+    """Queues a follower's read on the leader, or rejects it with index 0."""
     reads = state.reads
     if not state.is_leader or len(reads.waiting) >= state.settings.reads_waiting_max:
-        state.out.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
+        state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))
     else:
         reads.waiting.append((message.frm, message.id))
 
 
-def handle_read_response(state: State, message: ReadResponse) -> None:
-    """The leader's answer to forwarded reads."""
+def handle_read_response(state: RaftState, message: ReadResponse) -> None:
+    """Answers the reads that this follower has forwarded in one request, with the leader's read index."""
     ids, _ = state.reads.forwarded.pop(message.id, ((), 0))
     state.reads.answers.extend(ReadState(id, message.index or None) for id in ids)
 
 
-def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
-    """With responses from a majority this member is still the leader (thesis §6.4, step 2)."""
+def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> None:
+    """Answers the reads of a round of heartbeats once a majority has responded to it (thesis §6.4)."""
     reads = state.reads
-    if message.round <= reads.confirmed.get(message.frm, 0):
+    if message.round <= reads.acknowledged_rounds.get(message.frm, 0):
         return
-    reads.confirmed[message.frm] = message.round
-    confirmed = reached_by_majority(state.log.configuration, {**reads.confirmed, state.node: reads.round})
-    if reads.asked and confirmed >= reads.asked_round:
-        asked, reads.asked = reads.asked, []
-        _answer(state, asked, reads.asked_index)
+    reads.acknowledged_rounds[message.frm] = message.round
+    rounds = {**reads.acknowledged_rounds, state.node: reads.round}
+    confirmed_round = reached_by_majority(state.log.configuration, rounds)
+    if reads.confirming and confirmed_round >= reads.confirming_round:
+        confirmed_reads, reads.confirming = reads.confirming, []
+        _answer(state, confirmed_reads, reads.confirming_index)
     if state.settings.lease_reads:
-        began = [round_ for round_ in reads.sent if round_ <= confirmed]
-        for round_ in began:
-            # Two ticks less: the followers' ticks are at other moments, and may be slightly faster.
-            until = reads.sent.pop(round_) + state.settings.election_ticks - 2
-            reads.lease_until = max(reads.lease_until, until)
+        confirmed_rounds = [round_ for round_ in reads.round_start_ticks if round_ <= confirmed_round]
+        for round_ in confirmed_rounds:
+            until = reads.round_start_ticks.pop(round_) + state.settings.election_ticks - _LEASE_MARGIN_TICKS
+            reads.lease_until_tick = max(reads.lease_until_tick, until)
 
 
-def _answer(state: State, asked: list[tuple[int, int]], index: int) -> None:
-    for frm, id in asked:
+def _answer(state: RaftState, requests: list[tuple[int, int]], index: int) -> None:
+    """Returns a read index to each request: a follower's id (NO_NODE for the leader) and a request id."""
+    for frm, id in requests:
         if frm == NO_NODE:
             state.reads.answers.append(ReadState(id, index))
         else:
-            state.out.append(ReadResponse(state.node, frm, state.term, id, index))
+            state.outbox.append(ReadResponse(state.node, frm, state.term, id, index))
 
 
-def flush_reads(state: State) -> None:
-    """Forwards a follower's reads to the leader, or starts a round of heartbeats for a leader's.
+def flush_reads(state: RaftState) -> None:
+    """Forwards a follower's queued reads to the leader, or starts a round of heartbeats on the leader.
 
-    There is one round at a time; later reads share the next one.
+    Only one round is confirmed at a time, and reads that arrive meanwhile share the next round. A new leader
+    first has to commit an entry of its term (thesis §6.4, step 1).
     """
     reads = state.reads
-    if reads.fresh:
-        reads.number = reads.number or state.rng.randrange(_FIRST_IDS) << 31
-        reads.number += 1
-        reads.forwarded[reads.number] = (reads.fresh, state.now)
-        state.out.append(ReadRequest(state.node, state.leader, state.term, reads.number))
-        reads.fresh = []
+    if reads.to_forward:
+        if not reads.last_request_id:
+            reads.last_request_id = state.rng.randrange(_FIRST_ID_CHOICES) << _REQUEST_COUNTER_BITS
+        reads.last_request_id += 1
+        reads.forwarded[reads.last_request_id] = (reads.to_forward, state.now_tick)
+        state.outbox.append(ReadRequest(state.node, state.leader, state.term, reads.last_request_id))
+        reads.to_forward = []
     if not reads.waiting or not state.has_committed_own_term:
         return
-    if decided(state.log.configuration, {state.node: True}) or _has_lease(state):
+    is_sole_voter = vote_result(state.log.configuration, {state.node: True})
+    if is_sole_voter or _has_lease(state):
         waiting, reads.waiting = reads.waiting, []
         _answer(state, waiting, state.log.commit)
-    elif not reads.asked:
-        reads.asked, reads.waiting = reads.waiting, []
-        reads.asked_index = state.log.commit
+    elif not reads.confirming:
+        reads.confirming, reads.waiting = reads.waiting, []
+        reads.confirming_index = state.log.commit
         reads.round += 1
-        reads.asked_round = reads.round
+        reads.confirming_round = reads.round
         broadcast_heartbeat(state)
 
 
-def _has_lease(state: State) -> bool:
-    # After a transfer another member may be elected before the lease ends (thesis §6.4.1).
+def _has_lease(state: RaftState) -> bool:
+    # During a leadership transfer, another member may be elected before the lease ends (thesis §6.4.1).
     settings = state.settings
     return (
         settings.lease_reads
         and settings.check_quorum
         and state.transferee == NO_NODE
-        and state.now < state.reads.lease_until
+        and state.now_tick < state.reads.lease_until_tick
     )
 
 
-def broadcast_heartbeat(state: State) -> None:
+def broadcast_heartbeat(state: RaftState) -> None:
     """Sends a heartbeat to all followers."""
     state.heartbeat_elapsed = 0
     reads = state.reads
     if state.settings.lease_reads:
         reads.round += 1
-        reads.sent[reads.round] = state.now
+        reads.round_start_ticks[reads.round] = state.now_tick
     for node in state.followers:
         send_heartbeat(state, node)
 
 
-def send_heartbeat(state: State, node: int) -> None:
+def send_heartbeat(state: RaftState, node: int) -> None:
     """Sends a heartbeat. Its commit index is at most the last entry that the follower is known to have."""
     commit = min(state.followers[node].match, state.log.commit)
-    state.out.append(Heartbeat(state.node, node, state.term, commit, state.reads.round))
+    state.outbox.append(Heartbeat(state.node, node, state.term, commit, state.reads.round))
 
 
-def tick_reads(state: State) -> None:
-    """Gives up forwarded reads that the leader does not answer.
+def tick_reads(state: RaftState) -> None:
+    """Answers forwarded reads without an index if the leader has not responded in time.
 
-    An answer takes up to three round trips: one to the leader, and up to two rounds of heartbeats. So the
+    A response takes up to three round trips: one to the leader, and up to two rounds of heartbeats. So the
     timeout is much longer than for a heartbeat.
     """
     reads = state.reads
-    oldest = state.now - _ANSWER_TIMEOUTS * state.settings.election_ticks
-    for number in [number for number, (_, since) in reads.forwarded.items() if since <= oldest]:
-        ids, _ = reads.forwarded.pop(number)
+    expired_tick = state.now_tick - _ANSWER_TIMEOUTS * state.settings.election_ticks
+    expired = [request_id for request_id, (_, tick) in reads.forwarded.items() if tick <= expired_tick]
+    for request_id in expired:
+        ids, _ = reads.forwarded.pop(request_id)
         reads.answers.extend(ReadState(id, None) for id in ids)
 
 
-def abandon_reads(state: State) -> None:
-    """The leader has changed: answers all reads without an index, so that they are repeated."""
+def abandon_reads(state: RaftState) -> None:
+    """Answers all pending reads without an index after a change of leader, so that they are retried."""
     reads = state.reads
-    for frm, id in [*reads.asked, *reads.waiting]:
+    for frm, id in [*reads.confirming, *reads.waiting]:
         if frm == NO_NODE:
             reads.answers.append(ReadState(id, None))
         else:
-            state.out.append(ReadResponse(state.node, frm, state.term, id, 0))
+            state.outbox.append(ReadResponse(state.node, frm, state.term, id, 0))
     unanswered = [id for ids, _ in reads.forwarded.values() for id in ids]
-    reads.answers.extend(ReadState(id, None) for id in [*unanswered, *reads.fresh])
-    reads.asked = []
+    reads.answers.extend(ReadState(id, None) for id in [*unanswered, *reads.to_forward])
+    reads.confirming = []
     reads.waiting = []
-    reads.fresh = []
+    reads.to_forward = []
     reads.forwarded = {}
-    reads.confirmed = {}
-    reads.sent = {}
-    reads.lease_until = 0
+    reads.acknowledged_rounds = {}
+    reads.round_start_ticks = {}
+    reads.lease_until_tick = 0

@@ -1,34 +1,40 @@
-"""Changes of role. Source: paper §5.2, figure 4; thesis §9.6 (pre-vote)."""
+"""Raft's transitions between follower, pre-candidate, candidate and leader, and the election timer.
 
-from orchestra.store.raft.log import size_of
-from orchestra.store.raft.model import NO_NODE, EntryKind, Role
+`core.py`, `election.py` and `membership.py` call these functions. `state.py` documents the fields that they
+reset. Sources: the Raft paper, §5.2 and figure 4; Ongaro's thesis, §9.6 (pre-vote).
+"""
+
+from orchestra.store.raft.log import UNLIMITED_BYTES, size_of
+from orchestra.store.raft.model import NO_NODE, EntryKind, RaftRole
 from orchestra.store.raft.progress import Progress
 from orchestra.store.raft.reads import abandon_reads
-from orchestra.store.raft.state import State, append_own
+from orchestra.store.raft.state import RaftState, append_as_leader
 
-# The shortest timeout of a fast election: a round trip with two disk syncs.
-_FAST_TICKS = 3
+# The shortest timeout of a fast election: enough for a round trip and two disk syncs.
+_FAST_TIMEOUT_TICKS_MIN = 3
 
 
-def restart_timer(state: State) -> None:
+def restart_election_timer(state: RaftState) -> None:
     """Starts a new random election timeout (paper §5.2).
 
-    During fast elections, after the loss of a leader, the timeout is short and grows with each: votes may
-    have been split, or members may not have known of the loss yet.
+    After the connection from the leader broke, the next few elections are "fast elections" with a short
+    timeout. The first may well fail, because votes are split or other members have not noticed the loss yet.
+    The random part of the timeout grows with each restart.
     """
     ticks = state.settings.election_ticks
-    state.elapsed = 0
-    state.timeout = ticks + state.rng.randrange(ticks)
-    state.suspect_ticks = 0
-    if state.fast_elections:
-        state.fast_timeouts += 1
-        most = min(_FAST_TICKS * state.fast_timeouts, ticks)
-        state.timeout = _FAST_TICKS + state.rng.randrange(most)
+    state.election_elapsed = 0
+    state.election_timeout = ticks + state.rng.randrange(ticks)
+    state.early_election_ticks = 0
+    if state.fast_elections_left:
+        state.fast_timeouts_started += 1
+        random_range = min(_FAST_TIMEOUT_TICKS_MIN * state.fast_timeouts_started, ticks)
+        state.election_timeout = _FAST_TIMEOUT_TICKS_MIN + state.rng.randrange(random_range)
     else:
-        state.fast_timeouts = 0
+        state.fast_timeouts_started = 0
 
 
-def _reset(state: State, term: int, leader: int) -> None:
+def _reset(state: RaftState, term: int, leader: int) -> None:
+    """Sets the term and the leader, and clears the state of the previous role."""
     if term != state.term:
         state.term = term
         # A new vote for each term (paper §5.2).
@@ -38,62 +44,71 @@ def _reset(state: State, term: int, leader: int) -> None:
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    state.ballot = {}
+    state.candidacy_votes = {}
     state.followers = {}
-    state.leaving = {}
+    state.removed_followers = {}
     state.snapshots_wanted = []
     state.transferee = NO_NODE
     state.heartbeat_elapsed = 0
-    state.pending_bytes = 0
+    state.uncommitted_bytes = 0
 
 
-def become_follower(state: State, term: int, leader: int, *, keep_timer: bool = False) -> None:
+def become_follower(state: RaftState, term: int, leader: int, *, keep_timer: bool = False) -> None:
     """Makes this member a follower in a term. `leader` is 0 if the leader is unknown.
 
     With `keep_timer`, a follower's election timeout goes on running: only a leader's message or a granted
     vote restarts it (paper §5.2).
     """
-    was_follower = state.role is Role.FOLLOWER
+    was_follower = state.role is RaftRole.FOLLOWER
     _reset(state, term, leader)
-    state.role = Role.FOLLOWER
+    state.role = RaftRole.FOLLOWER
     if not (keep_timer and was_follower):
-        restart_timer(state)
+        restart_election_timer(state)
 
 
-def become_pre_candidate(state: State) -> None:
+def become_pre_candidate(state: RaftState) -> None:
     """Starts a pre-vote: term and vote do not change (thesis §9.6)."""
-    ballot = state.ballot
+    # Votes from this member's timed-out candidacy in the same term may still arrive and elect it.
+    candidacy_votes = state.candidacy_votes
     _reset(state, state.term, NO_NODE)
-    state.ballot = ballot
-    restart_timer(state)
-    state.role = Role.PRE_CANDIDATE
+    state.candidacy_votes = candidacy_votes
+    restart_election_timer(state)
+    state.role = RaftRole.PRE_CANDIDATE
     state.votes[state.node] = True
 
 
-def become_candidate(state: State) -> None:
-    """Starts a new term, and votes for itself (paper §5.2)."""
+def become_candidate(state: RaftState) -> None:
+    """Starts a new term, in which this member votes for itself (paper §5.2)."""
     _reset(state, state.term + 1, NO_NODE)
-    restart_timer(state)
-    state.role = Role.CANDIDATE
+    restart_election_timer(state)
+    state.role = RaftRole.CANDIDATE
     state.vote = state.node
-    state.votes = state.ballot = {state.node: True}
+    # Both fields refer to the same dictionary, so that each vote is recorded in both.
+    state.votes = state.candidacy_votes = {state.node: True}
 
 
-def become_leader(state: State) -> None:
-    """Appends an empty entry: once that is committed, so are all earlier ones (paper §5.4.2, §8)."""
+def become_leader(state: RaftState) -> None:
+    """Makes this member the leader, and appends an empty entry of its term.
+
+    Committing that entry also commits all entries of earlier terms (paper §5.4.2, §8).
+    """
     _reset(state, state.term, state.node)
-    state.fast_elections = 0
-    restart_timer(state)
-    state.role = Role.LEADER
-    state.incoming = None
+    state.fast_elections_left = 0
+    restart_election_timer(state)
+    state.role = RaftRole.LEADER
+    state.incoming_snapshot = None
     log = state.log
-    track_members(state, log.last_index + 1)
-    state.pending_bytes = size_of(log.slice(log.commit + 1, 1 << 62)) if log.commit < log.last_index else 0
-    state.term_start = append_own(state, EntryKind.NORMAL, b"")
+    update_followers(state, log.last_index + 1)
+    if log.commit < log.last_index:
+        state.uncommitted_bytes = size_of(log.slice(log.commit + 1, UNLIMITED_BYTES))
+    state.term_start_index = append_as_leader(state, EntryKind.NORMAL, b"")
 
 
-def track_members(state: State, next_index: int) -> None:
-    """Makes the followers match the newest configuration. next_index: the first to try for new ones."""
-    everyone = sorted((state.log.configuration.everyone | state.leaving.keys()) - {state.node})
-    known = state.followers
-    state.followers = {node: known.get(node) or Progress(next_index) for node in everyone}
+def update_followers(state: RaftState, next_index: int) -> None:
+    """Gives the leader a Progress for each other member, and for removed members that it still sends to.
+
+    `next_index` is the first entry to send to a member that had no Progress before.
+    """
+    nodes = sorted((state.log.configuration.all_members | state.removed_followers.keys()) - {state.node})
+    existing = state.followers
+    state.followers = {node: existing.get(node) or Progress(next_index) for node in nodes}

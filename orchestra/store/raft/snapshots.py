@@ -1,7 +1,12 @@
-"""Sends snapshots in chunks to followers whose next entry was dropped. Source: paper §7; thesis §5.
+"""Raft's InstallSnapshot: the leader sends a snapshot to a follower whose next entry was compacted.
 
-The leader has a window of unanswered chunks, and repeats them after a timeout. The follower takes chunks in
-order, and starts again when a newer transfer begins.
+The snapshot travels in numbered chunks. The leader keeps a window of unacknowledged chunks, and resends them
+after a timeout. The follower accepts chunks only in order, and starts over when a newer "stream" begins,
+which is one attempt to send a snapshot. A "mark" is the snapshot's metadata: its last index and term, and the
+members there.
+
+`RaftCore` and `output.py` call these functions. They do no I/O: received chunks go into the next Ready, the
+batch of work for the code that runs Raft. Sources: the Raft paper, §7; Ongaro's thesis, §5.
 """
 
 from collections.abc import Iterator
@@ -16,21 +21,22 @@ from orchestra.store.raft.model import (
     SnapshotMark,
     SnapshotResponse,
 )
-from orchestra.store.raft.progress import Progress, ProgressState, Sending
+from orchestra.store.raft.progress import OutgoingSnapshot, Progress, ProgressState, SentChunk
 from orchestra.store.raft.replication import advance_commit
-from orchestra.store.raft.state import Incoming, State
+from orchestra.store.raft.state import IncomingSnapshot, RaftState
 
-# The timeout grows with each repetition, up to this many.
-_ATTEMPTS_MAX = 4
-# A follower with a full disk gets the next snapshot later, after a time that doubles up to this many times.
-_REFUSALS_MAX = 4
+# Each resend adds one election timeout to the wait before the next, up to this many.
+_RESEND_BACKOFF_MAX = 4
+# The delay before the next snapshot doubles each time that a follower with a full disk refuses one, up to
+# this many times.
+_REFUSAL_BACKOFF_MAX = 4
 
 # The follower.
 
 
-def handle_chunk(state: State, message: SnapshotChunk) -> None:
-    """Takes the next chunk. After the last one the snapshot is installed."""
-    if state.install is not None or state.stalled:
+def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
+    """Accepts the chunk if it is the next one expected. The last chunk starts the installation."""
+    if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
     mark = message.mark
@@ -38,50 +44,51 @@ def handle_chunk(state: State, message: SnapshotChunk) -> None:
         # The log has all entries of the snapshot, and they are committed. Later entries stay (paper §7).
         log.commit_to(mark.index)
     if mark.index <= log.commit:
-        state.incoming = None
+        state.incoming_snapshot = None
         _respond(state, message, received=message.sequence, done=True)
         return
-    place = (message.term, message.stream)
-    incoming = state.incoming
-    if message.sequence == 0 and (incoming is None or place > incoming.place):
-        incoming = state.incoming = Incoming(place)
-    if incoming is None or place > incoming.place:
+    stream_id = (message.term, message.stream)
+    incoming = state.incoming_snapshot
+    if message.sequence == 0 and (incoming is None or stream_id > incoming.stream_id):
+        incoming = state.incoming_snapshot = IncomingSnapshot(stream_id)
+    if incoming is None or stream_id > incoming.stream_id:
         # The first chunks are missing.
         _respond(state, message, received=0, done=False)
         return
-    if place < incoming.place:
+    if stream_id < incoming.stream_id:
         return
     if message.sequence == incoming.received:
         incoming.received += 1
         state.chunks.append(message)
         if message.last:
-            log.install(mark)
-            state.install = mark
-            state.incoming = None
-    _respond(state, message, received=incoming.received, done=state.install is not None)
+            log.begin_install(mark)
+            state.pending_snapshot = mark
+            state.incoming_snapshot = None
+    _respond(state, message, received=incoming.received, done=state.pending_snapshot is not None)
 
 
-def abandon(state: State, ready: Ready) -> Ready:
-    """Gives up the incoming snapshot and returns the rest of the Ready, for `RaftCore.abandon_incoming`.
+def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
+    """Gives up the incoming snapshot, for `RaftCore.abandon_incoming_snapshot`.
 
-    Drops answers that may rely on the lost chunks; the leader asks again.
+    Returns the rest of `ready`. Responses that may rely on the lost chunks are replaced by a refusal, and the
+    leader tries again later.
     """
     if not ready.chunks:
         raise AssertionError("this Ready has no chunks")
     newest = ready.chunks[-1]
-    dropped: list[type[Message]] = [SnapshotResponse]
+    dropped_types: list[type[Message]] = [SnapshotResponse]
     hard_state = ready.hard_state
-    # Also drops chunks that arrived later.
-    state.incoming = None
+    # This also drops the chunks that have arrived since `ready` was built.
+    state.incoming_snapshot = None
     state.chunks = []
-    state.out = [message for message in state.out if not isinstance(message, SnapshotResponse)]
-    if state.install is not None:
-        state.install = None
-        state.log.not_installed()
-        dropped.append(AppendResponse)
+    state.outbox = [message for message in state.outbox if not isinstance(message, SnapshotResponse)]
+    if state.pending_snapshot is not None:
+        state.pending_snapshot = None
+        state.log.undo_install()
+        dropped_types.append(AppendResponse)
         if hard_state is not None:
             hard_state = replace(hard_state, commit=min(state.log.commit, state.log.durable))
-    answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped))]
+    answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped_types))]
     index = newest.mark.index
     stream = newest.stream
     answers.append(
@@ -97,9 +104,9 @@ def abandon(state: State, ready: Ready) -> Ready:
     )
 
 
-def _respond(state: State, message: SnapshotChunk, *, received: int, done: bool) -> None:
+def _respond(state: RaftState, message: SnapshotChunk, *, received: int, done: bool) -> None:
     index = message.mark.index
-    state.out.append(
+    state.outbox.append(
         SnapshotResponse(state.node, message.frm, state.term, index, received, done, message.stream)
     )
 
@@ -107,108 +114,109 @@ def _respond(state: State, message: SnapshotChunk, *, received: int, done: bool)
 # The leader.
 
 
-def offer(state: State, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
+def offer(state: RaftState, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
     """Begins to send a snapshot to a follower that still needs one, for `RaftCore.offer_snapshot`."""
     progress = state.followers.get(node)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
-    state.streams += 1
-    progress.sending = Sending(mark, chunks, state.streams)
+    state.snapshot_stream_count += 1
+    progress.outgoing_snapshot = OutgoingSnapshot(mark, chunks, state.snapshot_stream_count)
 
 
-def failed(state: State, node: int) -> None:
-    """Postpones a follower's snapshot because there is none now, for `RaftCore.snapshot_failed`."""
+def postpone(state: RaftState, node: int) -> None:
+    """Postpones a follower's snapshot because none is available, for `RaftCore.snapshot_failed`."""
     progress = state.followers.get(node)
     if progress is not None and progress.state is ProgressState.SNAPSHOT:
-        _give_up(state, progress)
+        _abort_sending(state, progress)
 
 
-def _give_up(state: State, progress: Progress) -> None:
-    progress.probe()
-    progress.snapshot_after_tick = state.now + state.settings.election_ticks * (1 << progress.refusals)
-
-
-def handle_snapshot_response(state: State, message: SnapshotResponse) -> None:
-    """Moves the window. At the end continues with log entries."""
-    progress = state.followers.get(message.frm)
-    if progress is None:
-        return
-    progress.active = True
-    if message.refused:
-        if progress.sending is not None and progress.sending.stream == message.stream:
-            _give_up(state, progress)
-            progress.refusals = min(progress.refusals + 1, _REFUSALS_MAX)
-        return
-    if message.done:
-        progress.refusals = 0
-        # Valid for any transfer: the follower has all entries up to there.
-        if progress.matched(message.index):
-            advance_commit(state)
-        if progress.state is ProgressState.SNAPSHOT and progress.match + 1 >= state.log.first_index:
-            # The last common entry is known.
-            progress.replicate()
-        elif progress.sending is not None and progress.sending.stream == message.stream:
-            # Entries after the snapshot were dropped since.
-            progress.probe()
-        return
-    sending = progress.sending
-    if sending is None or sending.stream != message.stream:
-        return
-    if message.received < sending.confirmed:
-        if message.received == 0:
-            # The follower has restarted and lost the chunks.
-            progress.probe()
-        return
-    if message.received > sending.confirmed:
-        while sending.window and sending.window[0][0] < message.received:
-            sending.window.popleft()
-        sending.confirmed = message.received
-        sending.quiet_ticks = sending.attempts = 0
-
-
-def send_chunks(state: State) -> None:
-    """Sends chunks up to the window of each follower. Bound: snapshot_window."""
-    for node, progress in state.followers.items():
-        if progress.sending is None:
-            continue
-        try:
-            _fill(state, node, progress.sending)
-        except (OSError, OrchestraError):
-            _give_up(state, progress)
-
-
-def _fill(state: State, node: int, sending: Sending) -> None:
-    while not sending.done and len(sending.window) < state.settings.snapshot_window:
-        if sending.ahead is None:
-            sending.ahead = next(sending.chunks, b"")
-        following = next(sending.chunks, None)
-        chunk = (sending.sequence, sending.ahead, following is None)
-        sending.window.append(chunk)
-        _send(state, node, sending, chunk)
-        sending.sequence += 1
-        sending.ahead = following
-        sending.done = following is None
-
-
-def _send(state: State, node: int, sending: Sending, chunk: tuple[int, bytes, bool]) -> None:
-    sequence, data, last = chunk
-    state.out.append(
-        SnapshotChunk(state.node, node, state.term, sending.mark, sequence, data, last, sending.stream)
+def _abort_sending(state: RaftState, progress: Progress) -> None:
+    progress.become_probe()
+    progress.snapshot_after_tick = state.now_tick + state.settings.election_ticks * (
+        1 << progress.snapshot_refusals
     )
 
 
-def tick_snapshots(state: State) -> None:
-    """Repeats unanswered chunks after an election timeout, then after longer ones."""
+def handle_snapshot_response(state: RaftState, message: SnapshotResponse) -> None:
+    """Removes acknowledged chunks from the window, and resumes log replication after the installation."""
+    progress = state.followers.get(message.frm)
+    if progress is None:
+        return
+    progress.recent_active = True
+    if message.refused:
+        if progress.outgoing_snapshot is not None and progress.outgoing_snapshot.stream == message.stream:
+            _abort_sending(state, progress)
+            progress.snapshot_refusals = min(progress.snapshot_refusals + 1, _REFUSAL_BACKOFF_MAX)
+        return
+    if message.done:
+        progress.snapshot_refusals = 0
+        # Whichever stream this answers, the follower has all entries up to that index.
+        if progress.update_match(message.index):
+            advance_commit(state)
+        if progress.state is ProgressState.SNAPSHOT and progress.match + 1 >= state.log.first_index:
+            # The last common entry is known.
+            progress.become_replicate()
+        elif progress.outgoing_snapshot is not None and progress.outgoing_snapshot.stream == message.stream:
+            # The entries after the snapshot have been compacted meanwhile. Probing requests a newer snapshot.
+            progress.become_probe()
+        return
+    outgoing = progress.outgoing_snapshot
+    if outgoing is None or outgoing.stream != message.stream:
+        return
+    if message.received < outgoing.acknowledged:
+        if message.received == 0:
+            # The follower has restarted and lost the chunks.
+            progress.become_probe()
+        return
+    if message.received > outgoing.acknowledged:
+        while outgoing.window and outgoing.window[0].sequence < message.received:
+            outgoing.window.popleft()
+        outgoing.acknowledged = message.received
+        outgoing.ticks_without_progress = outgoing.resends = 0
+
+
+def send_chunks(state: RaftState) -> None:
+    """Sends more chunks to each follower that is being sent a snapshot, until its window is full."""
     for node, progress in state.followers.items():
-        sending = progress.sending
-        if sending is None:
+        if progress.outgoing_snapshot is None:
             continue
-        sending.quiet_ticks += 1
-        if not progress.heard_lately or sending.quiet_ticks < state.settings.election_ticks * (
-            1 + sending.attempts
-        ):
+        try:
+            _fill_window(state, node, progress.outgoing_snapshot)
+        except (OSError, OrchestraError):
+            _abort_sending(state, progress)
+
+
+def _fill_window(state: RaftState, node: int, outgoing: OutgoingSnapshot) -> None:
+    while not outgoing.all_sent and len(outgoing.window) < state.settings.snapshot_window:
+        if outgoing.next_data is None:
+            outgoing.next_data = next(outgoing.chunks, b"")
+        following = next(outgoing.chunks, None)
+        chunk = SentChunk(outgoing.next_sequence, outgoing.next_data, is_last=following is None)
+        outgoing.window.append(chunk)
+        _send_chunk(state, node, outgoing, chunk)
+        outgoing.next_sequence += 1
+        outgoing.next_data = following
+        outgoing.all_sent = following is None
+
+
+def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: SentChunk) -> None:
+    sequence, data, last = chunk
+    state.outbox.append(
+        SnapshotChunk(state.node, node, state.term, outgoing.mark, sequence, data, last, outgoing.stream)
+    )
+
+
+def tick_snapshots(state: RaftState) -> None:
+    """Resends unacknowledged chunks to active followers after an election timeout, then less often."""
+    for node, progress in state.followers.items():
+        outgoing = progress.outgoing_snapshot
+        if outgoing is None:
             continue
-        sending.quiet_ticks = 0
-        sending.attempts = min(sending.attempts + 1, _ATTEMPTS_MAX)
-        for chunk in sending.window:
-            _send(state, node, sending, chunk)
+        outgoing.ticks_without_progress += 1
+        timeout_ticks = state.settings.election_ticks * (1 + outgoing.resends)
+        if not progress.is_active or outgoing.ticks_without_progress < timeout_ticks:
+            continue
+        outgoing.ticks_without_progress = 0
+        outgoing.resends = min(outgoing.resends + 1, _RESEND_BACKOFF_MAX)
+        for chunk in outgoing.window:
+            _send_chunk(state, node, outgoing, chunk)

@@ -1,4 +1,9 @@
-"""The state of a member, which all modules of this package share."""
+"""All state of one Raft member. `RaftCore` owns it, and the functions of this package change it.
+
+A "node" is a member's id, and NO_NODE (0) means none. The "driver" is the code that runs a RaftCore and does
+its I/O; it gets its work in batches called Ready. Times are in ticks, which are calls of `RaftCore.tick`. A
+"mark" is a snapshot's metadata. Section numbers refer to the Raft paper and to Ongaro's thesis.
+"""
 
 from collections.abc import Sequence
 from dataclasses import field
@@ -12,17 +17,17 @@ from orchestra.store.raft.model import (
     EntryKind,
     HardState,
     Message,
+    RaftRole,
     RaftSettings,
     ReadState,
-    Role,
     SnapshotChunk,
     SnapshotMark,
 )
 from orchestra.store.raft.progress import Progress
 
 
-class Rng(Protocol):
-    """The random source. `random.Random` is one."""
+class RandomSource(Protocol):
+    """The part of `random.Random` that Raft uses."""
 
     def randrange(self, stop: int, /) -> int:
         """A random integer from 0 to `stop` - 1."""
@@ -30,138 +35,209 @@ class Rng(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
-    """The state on disk at the start. applied: the last entry that the driver has applied, at least
-    mark.index.
-
-    A member of a new cluster begins with SnapshotMark(0, 0, the first configuration), one that joins a
-    cluster with a configuration without members.
-    """
+class RestoredState:
+    """The state that the driver has read from disk when the member starts."""
 
     hard_state: HardState
+    # The newest snapshot. A member of a new cluster begins with index 0, term 0 and the cluster's first
+    # configuration. A member that joins a cluster may begin with a configuration that has no members.
     mark: SnapshotMark
+    # The log entries after that snapshot.
     entries: Sequence[Entry]
+    # The index of the last entry that the driver has applied. It is at least `mark.index`.
     applied: int
 
 
 @dataclass(slots=True)
-class Reads:
-    """Waiting reads (thesis §6.4).
+class ReadIndexState:
+    """The linearizable reads that wait for a read index (thesis §6.4).
 
-    On the leader, each with its member (0: this one) and id. waiting: for the next round of heartbeats.
-    asked: in the current round `asked_round`, at commit index `asked_index`. confirmed: the last round that
-    each member answered. With lease reads: sent: the tick of each round; lease_until: the tick at which the
-    lease ends. On a follower: fresh: not forwarded yet; forwarded: by request id, with the tick.
+    On the leader, a read moves from `waiting` to `confirming`, and then to `answers` or into a response to a
+    follower. On a follower, it moves from `to_forward` to `forwarded` to `answers`. A change of leader
+    answers all pending reads without an index.
     """
 
+    # On the leader: the reads that wait for the next round of heartbeats. Each is a pair of the requesting
+    # follower (NO_NODE for the leader itself) and the id of the request.
     waiting: list[tuple[int, int]] = field(default_factory=list)
-    asked: list[tuple[int, int]] = field(default_factory=list)
-    asked_round: int = 0
-    asked_index: int = 0
+    # The reads, in the same form, that wait until a majority has answered round `confirming_round`. Their
+    # read index is `confirming_index`, the commit index when that round began.
+    confirming: list[tuple[int, int]] = field(default_factory=list)
+    confirming_round: int = 0
+    confirming_index: int = 0
+    # The number that heartbeats currently carry. It never decreases, and is at least `confirming_round`.
     round: int = 0
-    confirmed: dict[int, int] = field(default_factory=dict)
-    sent: dict[int, int] = field(default_factory=dict)
-    lease_until: int = 0
-    fresh: list[int] = field(default_factory=list)
+    # For each follower, the highest round that it has answered.
+    acknowledged_rounds: dict[int, int] = field(default_factory=dict)
+    # With lease reads: for each round that no majority has answered yet, the tick at which it began.
+    round_start_ticks: dict[int, int] = field(default_factory=dict)
+    # With lease reads: before this tick, the leader answers reads without a round of heartbeats.
+    lease_until_tick: int = 0
+    # On a follower: the ids of the driver's reads that have not been forwarded to the leader yet.
+    to_forward: list[int] = field(default_factory=list)
+    # For the id of each unanswered ReadRequest: the ids of the reads that share it, and the tick of sending.
     forwarded: dict[int, tuple[list[int], int]] = field(default_factory=dict)
-    number: int = 0
+    # The id of the last ReadRequest that was sent, or 0 before the first.
+    last_request_id: int = 0
+    # In any role: the results of the driver's reads, for the next Ready.
     answers: list[ReadState] = field(default_factory=list)
 
 
 @dataclass(slots=True)
-class Incoming:
-    """A snapshot that is being received. place: term and stream. received: the number of chunks."""
+class IncomingSnapshot:
+    """A snapshot that a follower is receiving from the leader, in chunks."""
 
-    place: tuple[int, int]
+    # The `term` and `stream` of its chunks. A later attempt to send a snapshot has a greater pair.
+    stream_id: tuple[int, int]
+    # How many chunks have been accepted, which is also the sequence number of the next one expected.
     received: int = 0
 
 
 @dataclass(slots=True)
-class State:
-    """Changed only by the modules of this package."""
+class RaftState:
+    """The state of one Raft member, like the struct `raft` in etcd. Only this package may change it.
+
+    Invariants:
+
+    - `term` never decreases, and is at least `saved_hard_state.term` and `log.last_term`.
+    - Within a term, `vote` changes at most once, from NO_NODE to a member.
+    - `leader == node` exactly if `role` is LEADER. Candidates and pre-candidates have no `leader`.
+    - `followers`, `removed_followers`, `uncommitted_bytes` and `transferee` are empty or 0 on any member but
+      the leader.
+    - The keys of `followers` are the members of the newest configuration and of `removed_followers`, without
+      this member.
+    - At most one of `incoming_snapshot` and `pending_snapshot` is set.
+    """
 
     settings: RaftSettings
-    rng: Rng
+    rng: RandomSource
     log: RaftLog
+    # The paper's currentTerm and votedFor. They may not be durable yet.
     term: int
     vote: int
-    # Term, vote and commit index on disk.
-    saved: HardState
-    role: Role = Role.FOLLOWER
+    # The term, vote and commit index that are on disk.
+    saved_hard_state: HardState
+    role: RaftRole = RaftRole.FOLLOWER
+    # The leader of `term`, or NO_NODE if it is unknown or has been silent for too long.
     leader: int = NO_NODE
-    # Ticks since the start.
-    now: int = 0
-    # Ticks since the last message of the leader, or the last election. A leader: since its last quorum check.
-    elapsed: int = 0
-    timeout: int = 0
+
+    # Timers.
+
+    # Ticks since this member started.
+    now_tick: int = 0
+    # On the leader: ticks since its last check that a majority is active. On other members: ticks since the
+    # leader's last message or the last restart of the timer. It counts down, even below 0, while a vote is
+    # being written, to give the election more time.
+    election_elapsed: int = 0
+    # A member that does not lead starts an election when `election_elapsed` reaches this randomized value.
+    election_timeout: int = 0
+    # On the leader: ticks since it last broadcast heartbeats.
     heartbeat_elapsed: int = 0
-    # Ticks until an election because the link from the leader broke, else 0.
-    suspect_ticks: int = 0
-    # Fast elections left after the loss of a leader, and how many short timeouts there were.
-    fast_elections: int = 0
-    fast_timeouts: int = 0
-    # With lease reads: no votes before this tick, as the leader may have a lease from before the restart.
-    no_vote_until: int = 0
+
+    # Elections.
+
+    # After the connection from the leader broke, a follower does not wait for its election timeout. This is
+    # the number of ticks until that "early election", or 0 if none is scheduled.
+    early_election_ticks: int = 0
+    # How many more elections will use a short timeout after the connection from the leader broke. It is
+    # reset to 0 as soon as there is a leader again.
+    fast_elections_left: int = 0
+    # How many short timeouts have been started since then. Their random range grows with this number.
+    fast_timeouts_started: int = 0
+    # With lease reads: this member grants no vote before this tick, because the leader may hold a lease that
+    # this member confirmed before it restarted.
+    no_vote_until_tick: int = 0
+    # On a candidate or pre-candidate: the members that have answered the current vote or pre-vote, and
+    # whether each granted it.
     votes: dict[int, bool] = field(default_factory=dict)
-    # The votes of this member's candidacy in the current term. They outlast its timeout, until it follows or
-    # leads: a voter with a slow disk answers late.
-    ballot: dict[int, bool] = field(default_factory=dict)
-    # The last term that `announce_term` has told the others of.
+    # The real votes on this member's candidacy in `term`. Unlike `votes`, they are kept when the candidate
+    # times out and begins a pre-vote, because a voter with a slow disk answers late. They are cleared when
+    # this member becomes a follower or the leader.
+    candidacy_votes: dict[int, bool] = field(default_factory=dict)
+    # The last term that this member has announced to the other voters while its vote was still being written.
+    # See `election.announce_term`.
     announced_term: int = 0
-    # Whether the disk is full, or hangs.
+
+    # Conditions that the driver sets.
+
+    # Whether the disk is full, or hangs. A stalled member does not campaign and accepts no snapshot.
     stalled: bool = False
-    # Whether this member would need long to do a leader's other work. It then lets others stand first.
+    # Whether this member's master is still filling the caches that it would need as the leader. A cold member
+    # lets the others campaign first.
     cold: bool = False
-    # On a follower: the last entry known to match the log of this term's leader, durable or not.
+
+    # A follower's log.
+
+    # The index of the last entry that is known to match the log of this term's leader, durable or not.
     received: int = 0
-    # The size of what a follower has appended since the last Ready.
+    # The size of the entries that were appended since the last call of `RaftCore.ready`.
     unwritten_bytes: int = 0
-    # On the leader: all members that receive the log, ascending.
+
+    # The leader's state.
+
+    # The progress of each other member that receives the log, in ascending order of their ids.
     followers: dict[int, Progress] = field(default_factory=dict)
-    # On the leader: removed members that may not know it yet, with the tick of the removal.
-    leaving: dict[int, int] = field(default_factory=dict)
-    term_start: int = 0
-    pending_bytes: int = 0
+    # Removed members that may not know of their removal yet, each with the tick of the removal.
+    removed_followers: dict[int, int] = field(default_factory=dict)
+    # The index of the empty entry with which this leader began its term.
+    term_start_index: int = 0
+    # The size of the entries after the commit index.
+    uncommitted_bytes: int = 0
+    # The member that the leadership is being transferred to, or NO_NODE. Proposals are refused meanwhile.
     transferee: int = NO_NODE
+    # Ticks since that transfer began.
     transfer_elapsed: int = 0
-    streams: int = 0
-    out: list[Message] = field(default_factory=list)
-    reads: Reads = field(default_factory=Reads)
+    # Counts the attempts to send a snapshot. The count is the `stream` of the latest attempt's chunks.
+    snapshot_stream_count: int = 0
+
+    # Work in progress, and output for the next Ready.
+
+    # The messages to send.
+    outbox: list[Message] = field(default_factory=list)
+    reads: ReadIndexState = field(default_factory=ReadIndexState)
+    # On the leader: the followers for which the driver has to provide a snapshot.
     snapshots_wanted: list[int] = field(default_factory=list)
-    incoming: Incoming | None = None
+    # On a follower: the snapshot that it is receiving, until the last chunk has arrived.
+    incoming_snapshot: IncomingSnapshot | None = None
+    # The received chunks that the driver has to write.
     chunks: list[SnapshotChunk] = field(default_factory=list)
-    install: SnapshotMark | None = None
+    # The completely received snapshot, until the driver has installed it. `log` has already been replaced.
+    # Meanwhile this member accepts no entries, applies none, and does not campaign.
+    pending_snapshot: SnapshotMark | None = None
 
     @property
     def node(self) -> int:
-        """This member."""
+        """The id of this member."""
         return self.settings.node
 
     @property
     def is_leader(self) -> bool:
         """Whether this member leads."""
-        return self.role is Role.LEADER
+        return self.role is RaftRole.LEADER
 
     @property
     def is_alone(self) -> bool:
         """Whether this is the only member, so that durable entries are committed."""
         configuration = self.log.configuration
-        return configuration.everyone == {self.node}
+        return configuration.all_members == {self.node}
 
     @property
     def is_vote_unsaved(self) -> bool:
         """Whether the term or the vote is not durable yet."""
-        return self.term != self.saved.term or self.vote != self.saved.vote
+        return self.term != self.saved_hard_state.term or self.vote != self.saved_hard_state.vote
 
     @property
     def has_committed_own_term(self) -> bool:
-        """Only then does a leader know the commit index for certain (paper §8, thesis §6.4)."""
-        return self.is_leader and self.log.commit >= self.term_start
+        """Whether this member leads and has committed an entry of its term.
+
+        Only then is its commit index certain to be up to date (paper §8, thesis §6.4).
+        """
+        return self.is_leader and self.log.commit >= self.term_start_index
 
 
-def append_own(state: State, kind: EntryKind, data: bytes) -> int:
+def append_as_leader(state: RaftState, kind: EntryKind, data: bytes) -> int:
     """Appends an entry in this leader's term. Returns its index."""
     entry = Entry(state.term, state.log.last_index + 1, kind, data)
     state.log.extend((entry,))
-    state.pending_bytes += size_of((entry,))
+    state.uncommitted_bytes += size_of((entry,))
     return entry.index

@@ -1,46 +1,53 @@
-"""Leadership transfer. Source: thesis §3.10."""
+"""Raft's leadership transfer, on the leader's side (Ongaro's thesis, §3.10). `RaftCore` calls it.
+
+The leader stops accepting proposals, waits until the chosen successor (the "transferee") has the whole log,
+and then sends it TimeoutNow, which makes it start an election at once.
+"""
 
 from orchestra.store.raft.errors import NotCaughtUp, NotLeader
 from orchestra.store.raft.model import NO_NODE, TimeoutNow
 from orchestra.store.raft.progress import ProgressState
-from orchestra.store.raft.state import State
+from orchestra.store.raft.state import RaftState
 
 
-def transfer(state: State, to: int) -> None:
-    """Starts a transfer to `to`. The leader refuses proposals meanwhile.
+def start_transfer(state: RaftState, to: int) -> None:
+    """Starts a transfer to member `to`. Raises: NotLeader, NotCaughtUp.
 
-    With 0 it chooses the member with the newest log, and a cold one only if all are.
+    If `to` is NO_NODE, it chooses the voter with the longest log. It avoids a "cold" voter, whose master is
+    still filling its caches, unless all are cold.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)
     if to == state.node:
         return
-    able = {
+    eligible = {
         node: progress
         for node, progress in state.followers.items()
         if node in state.log.configuration.voters
-        and progress.is_working
+        and progress.is_healthy
         and progress.state is ProgressState.REPLICATE
     }
     if to == NO_NODE:
-        to = min(able, key=lambda node: (able[node].cold, -able[node].match, node), default=NO_NODE)
-    if to not in able:
-        who = f"{to:016x} does not follow" if to else "no other voter follows"
-        raise NotCaughtUp(f"cannot transfer leadership: {who} the log closely enough")
+        to = min(
+            eligible, key=lambda node: (eligible[node].cold, -eligible[node].match, node), default=NO_NODE
+        )
+    if to not in eligible:
+        problem = f"{to:016x} does not follow" if to else "no other voter follows"
+        raise NotCaughtUp(f"cannot transfer leadership: {problem} the log closely enough")
     state.transferee = to
     state.transfer_elapsed = 0
     send_timeout_now(state)
 
 
-def send_timeout_now(state: State) -> None:
-    """Sends TimeoutNow once the successor has the whole log. Called again until it has worked."""
+def send_timeout_now(state: RaftState) -> None:
+    """Sends TimeoutNow if the transferee has the whole log. It is called again at each of its responses."""
     progress = state.followers.get(state.transferee)
     if progress is not None and progress.match == state.log.last_index:
-        state.out.append(TimeoutNow(state.node, state.transferee, state.term))
+        state.outbox.append(TimeoutNow(state.node, state.transferee, state.term))
 
 
-def tick_transfer(state: State) -> None:
-    """Ends a transfer that takes longer than an election timeout."""
+def tick_transfer(state: RaftState) -> None:
+    """Aborts a transfer that takes longer than an election timeout, or whose transferee was removed."""
     if state.transferee == NO_NODE:
         return
     state.transfer_elapsed += 1

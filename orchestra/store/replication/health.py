@@ -12,7 +12,7 @@ from orchestra.aio.rpc.status import is_from_orchestra
 from orchestra.base.errors import ApiError, PreconditionFailed
 from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.store.raft.model import Role
+from orchestra.store.raft.model import RaftRole
 
 # An ordinary change of leader is over by then.
 LEADERLESS_SECONDS: Final = 0.5
@@ -44,7 +44,7 @@ class MemberStatus:
     name: str
     term: int
     leader: int
-    role: Role
+    role: RaftRole
     raft_index: int
     applied_index: int
     is_learner: bool

@@ -273,7 +273,7 @@ class Member:
         """The leader, and those it has heard from lately whose disks work; None on any other member."""
         if self._role.housekeeping is None:
             return None
-        return (self._id, *(each.node for each in self.core.progress() if each.active))
+        return (self._id, *(each.node for each in self.core.progress() if each.is_healthy))
 
     def condition(self) -> Condition | None:
         """The problem of this member's disk, None if there is none."""
@@ -291,7 +291,7 @@ class Member:
         return {
             each.node: slow_disk(slow[each.node]) if each.node in slow else catching_up(last - each.match)
             for each in self.core.progress()
-            if each.active and (each.node in slow or last - each.match > CAUGHT_UP_ENTRIES)
+            if each.is_healthy and (each.node in slow or last - each.match > CAUGHT_UP_ENTRIES)
         }
 
     def status(self) -> MemberStatus:

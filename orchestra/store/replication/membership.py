@@ -158,7 +158,7 @@ def decode(configuration: Configuration, *, committed: Configuration | None = No
             is_learner=id_ in learners,
             is_voter=id_ in configuration.all_voters,
         )
-        for id_ in sorted(configuration.everyone)
+        for id_ in sorted(configuration.all_members)
     )
 
 

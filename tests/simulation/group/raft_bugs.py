@@ -8,7 +8,7 @@ from orchestra.store.raft import core, election, membership, output, quorum, rep
 from orchestra.store.raft import reads as raft_reads
 from orchestra.store.raft.log import RaftLog
 from orchestra.store.raft.model import Heartbeat
-from orchestra.store.raft.state import State
+from orchestra.store.raft.state import RaftState
 from orchestra.store.replication.requests import read_index
 from orchestra.store.replication.storage.journal import Journal
 from tests.simulation.group.planting import Patches, mutant
@@ -29,14 +29,14 @@ def votes_twice_after_a_restart(patches: Patches) -> None:
 
 @mutant("paper §5.4.1: only for a log that is at least as new", ("flap", "storm", "depose"))
 def votes_for_an_older_log(patches: Patches) -> None:
-    def generous(state: State, message: Any) -> None:
+    def generous(state: RaftState, message: Any) -> None:
         free = state.vote == message.frm or (state.vote == 0 and state.leader == 0)
         if not free and not (message.pre and message.term > state.term):
             election.answer_vote(state, message, granted=False)
             return
         if not message.pre:
             state.vote = message.frm
-            roles.restart_timer(state)
+            roles.restart_election_timer(state)
         election.answer_vote(state, message, granted=True)
 
     patches.function(election.handle_vote_request, generous)
@@ -44,7 +44,7 @@ def votes_for_an_older_log(patches: Patches) -> None:
 
 @mutant("paper §5.2: one vote a term", ("storm", "flap"))
 def votes_for_everyone(patches: Patches) -> None:
-    def easy(state: State, message: Any) -> None:
+    def easy(state: RaftState, message: Any) -> None:
         log = state.log
         new = (message.last_term, message.last_index) >= (log.last_term, log.last_index)
         if new and not message.pre:
@@ -59,7 +59,7 @@ def votes_for_everyone(patches: Patches) -> None:
     ("lose power midway", "kill", "storm"),
 )
 def promises_before_the_sync(patches: Patches) -> None:
-    patches.function(output._split, lambda messages, changed: (messages, []))
+    patches.function(output._split_by_sync, lambda messages, changed: (messages, []))
 
 
 @mutant("paper, figure 2: the term is durable before it is acted on")
@@ -81,13 +81,13 @@ def keeps_term_and_vote_in_memory(patches: Patches) -> None:
     ("weather", "cut one way", "kill", "depose"),
 )
 def commits_an_older_terms_entry(patches: Patches) -> None:
-    def hasty(state: State) -> None:
+    def hasty(state: RaftState) -> None:
         log = state.log
         reached = {node: progress.match for node, progress in state.followers.items()}
         reached[state.node] = log.durable
         index = quorum.reached_by_majority(log.configuration, reached)
         if index > log.commit:
-            replication.commit(state, index)
+            replication.commit_through(state, index)
 
     patches.function(replication.advance_commit, hasty)
 
@@ -96,7 +96,7 @@ def commits_an_older_terms_entry(patches: Patches) -> None:
 def keeps_conflicting_entries(patches: Patches) -> None:
     handle = replication.handle_append
 
-    def stubborn(state: State, message: Any) -> None:
+    def stubborn(state: RaftState, message: Any) -> None:
         entries = [each for each in message.entries if each.index > state.log.last_index]
         if len(entries) == len(message.entries):
             handle(state, message)
@@ -112,17 +112,17 @@ def keeps_conflicting_entries(patches: Patches) -> None:
 
 @mutant("paper §5.3: a follower is told of no commit beyond what is known to match")
 def tells_everyone_the_whole_commit_index(patches: Patches) -> None:
-    def careless(state: State) -> None:
+    def careless(state: RaftState) -> None:
         state.heartbeat_elapsed = 0
         for node in state.followers:
             known = min(state.log.commit, state.log.last_index)
-            state.out.append(Heartbeat(state.node, node, state.term, known, state.reads.round))
+            state.outbox.append(Heartbeat(state.node, node, state.term, known, state.reads.round))
 
     patches.function(raft_reads.broadcast_heartbeat, careless)
 
-    def believing(state: State, message: Any) -> None:
+    def believing(state: RaftState, message: Any) -> None:
         state.log.commit_to(min(message.commit, state.log.last_index))
-        state.out.append(replication.HeartbeatResponse(state.node, message.frm, state.term, message.round))
+        state.outbox.append(replication.HeartbeatResponse(state.node, message.frm, state.term, message.round))
 
     patches.function(replication.handle_heartbeat, believing)
 
@@ -130,11 +130,12 @@ def tells_everyone_the_whole_commit_index(patches: Patches) -> None:
 @mutant("paper §6: both majorities while the voters change", ("grow", "reconfigure", "split"))
 def one_majority_while_voters_change(patches: Patches) -> None:
     patches.function(
-        quorum.decided, lambda configuration, votes: quorum._decided(configuration.voters, votes)
+        quorum.vote_result,
+        lambda configuration, votes: quorum._vote_result_among(configuration.voters, votes),
     )
     patches.function(
         quorum.reached_by_majority,
-        lambda configuration, reached: quorum._reached(configuration.voters, reached),
+        lambda configuration, reached: quorum._reached_by_majority_of(configuration.voters, reached),
     )
 
 
@@ -144,12 +145,12 @@ def one_majority_while_voters_change(patches: Patches) -> None:
 )
 def keeps_a_lost_configuration(patches: Patches) -> None:
     def forgetful(self: RaftLog, index: int) -> None:
-        del self._entries[index - self._start[0] - 1 :]
+        del self._entries[index - self._compacted_index - 1 :]
         self.durable = min(self.durable, index - 1)
-        self._handed = min(self._handed, index - 1)
+        self._persisting_index = min(self._persisting_index, index - 1)
 
     patches.attribute(RaftLog, "truncate", forgetful)
-    patches.function(membership.after_commit, lambda state: None)
+    patches.function(membership.leave_joint_if_committed, lambda state: None)
 
 
 # Reads.
@@ -170,7 +171,7 @@ def reads_without_asking_anyone(patches: Patches) -> None:
     theme="reads",
 )
 def reads_before_its_own_term_is_committed(patches: Patches) -> None:
-    patches.attribute(State, "has_committed_own_term", property(lambda self: self.is_leader))
+    patches.attribute(RaftState, "has_committed_own_term", property(lambda self: self.is_leader))
 
 
 @mutant("thesis §6.4, step 4: a follower reads once it has applied what it was told")
@@ -200,9 +201,9 @@ def promises_during_the_sync(patches: Patches) -> None:
 def commits_what_is_only_received(patches: Patches) -> None:
     handle = replication.handle_heartbeat_response
 
-    def trusting(state: State, message: Any) -> None:
+    def trusting(state: RaftState, message: Any) -> None:
         handle(state, message)
-        if message.frm in state.followers and state.followers[message.frm].matched(message.received):
+        if message.frm in state.followers and state.followers[message.frm].update_match(message.received):
             replication.advance_commit(state)
 
     patches.function(handle, trusting)

@@ -368,7 +368,9 @@ async def _reconfigure(t: Turbulence) -> None:
     if leader is None or leader.member is None:
         return
     core = leader.member.core
-    known = [node.id for node in t.world.nodes.values() if node.up and node.id in core.configuration.everyone]
+    known = [
+        node.id for node in t.world.nodes.values() if node.up and node.id in core.configuration.all_members
+    ]
     if len(known) < 3:
         return
     voters = frozenset(t.rng.sample(known, t.rng.randint(2, len(known))))
@@ -376,7 +378,7 @@ async def _reconfigure(t: Turbulence) -> None:
     async def change(member: Member) -> None:
         def begin(core: RaftCore) -> None:
             now = core.configuration
-            core.change(voters, now.everyone - voters, now.context)
+            core.change_membership(voters, now.all_members - voters, now.context)
 
         await member._driver.request(begin)
 

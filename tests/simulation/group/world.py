@@ -13,7 +13,7 @@ from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.raft.log import RaftLog
-from orchestra.store.raft.model import Configuration, Role
+from orchestra.store.raft.model import Configuration, RaftRole
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from tests.simulation.group.clients import Watcher
@@ -118,7 +118,7 @@ class World:
         leading = [
             (node.member.status().term, node)
             for node in self.up()
-            if node.member is not None and node.member.status().role == Role.LEADER
+            if node.member is not None and node.member.status().role == RaftRole.LEADER
         ]
         return max(leading, key=lambda each: each[0])[1] if leading else None
 
@@ -144,14 +144,14 @@ class World:
         (paper §5.3, §5.4.2). Raises: Violation.
         """
         node = next((node for node in self.up() if node.member and node.member.core._state.log is log), None)
-        if node is None or node.member is None or node.member.core.role is not Role.LEADER:
+        if node is None or node.member is None or node.member.core.role is not RaftRole.LEADER:
             return
         core = node.member.core
         term = log.term_at(index)
         if term != core.term:
             raise Violation(f"{node.name} commits entry {index} of term {term} in term {core.term}")
         now = log.configuration
-        if now.everyone == {node.id}:
+        if now.all_members == {node.id}:
             return
         have = {each.id for each in self.nodes.values() if each.has_on_disk(index, term)}
         for side in filter(None, (now.voters, now.outgoing)):
@@ -165,7 +165,7 @@ class World:
         """One leader a term (paper §5.2), and it has every entry that was ever applied (§5.4)."""
         assert node.member is not None
         core = node.member.core
-        if core.role is not Role.LEADER:
+        if core.role is not RaftRole.LEADER:
             return
         known = self.leaders.get(core.term)
         if known is not None:
@@ -256,7 +256,9 @@ class World:
         leader = self.leader()
         if leader is None or leader.member is None:
             return [node for node in self.nodes.values() if node.id not in self.removed]
-        return [node for node in self.nodes.values() if node.id in leader.member.core.configuration.everyone]
+        return [
+            node for node in self.nodes.values() if node.id in leader.member.core.configuration.all_members
+        ]
 
     def describe(self) -> str:
         """Each node in a line."""

@@ -17,7 +17,7 @@ from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.machine import CommandResult, Machine
 from orchestra.store.mvcc.retention import Retention, plan_compaction
 from orchestra.store.raft.core import RaftCore
-from orchestra.store.raft.model import Role
+from orchestra.store.raft.model import RaftRole
 from orchestra.store.replication.raft_loop.applier import Applier
 from orchestra.store.replication.requests.proposals import Proposals
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
@@ -135,7 +135,7 @@ class RoleTracker:
         self._retention = retention
         self._rng = rng
         # Term, role and leader.
-        self._seen: tuple[int, Role, int] | None = None
+        self._seen: tuple[int, RaftRole, int] | None = None
 
     def lessor(self) -> Lessor | None:
         """Returns the lessor of this member's term as the leader, or None if it does not lead."""
@@ -151,10 +151,10 @@ class RoleTracker:
         if seen == self._seen:
             return False
         before, self._seen = self._seen, seen
-        leads = core.role is Role.LEADER
+        leads = core.role is RaftRole.LEADER
         if self.housekeeping is not None and not (leads and core.term == self.housekeeping.term):
             self.stop()
-        if before is None or (before[0], before[1] is Role.LEADER) != (core.term, leads):
+        if before is None or (before[0], before[1] is RaftRole.LEADER) != (core.term, leads):
             self._requests.proposals.leading(leads)
         if before is None or before[2] != core.leader:
             self._requests.leader.leader_is(core.leader)
@@ -166,7 +166,7 @@ class RoleTracker:
         It starts with the first applied entry of this leader's term, as all earlier entries are applied then.
         """
         core = self._core
-        if self.housekeeping is None and core.role is Role.LEADER and self._applier.term == core.term:
+        if self.housekeeping is None and core.role is RaftRole.LEADER and self._applier.term == core.term:
             self.housekeeping = Housekeeping(
                 core.term,
                 self._applier.machine,

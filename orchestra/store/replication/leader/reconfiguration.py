@@ -8,7 +8,7 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.encoding import configuration_to_wire
 from orchestra.store.raft.errors import ChangePending, NotCaughtUp, NotLeader
-from orchestra.store.raft.model import Configuration, Role
+from orchestra.store.raft.model import Configuration, RaftRole
 from orchestra.store.replication.membership import (
     CannotLead,
     LearnerNotReady,
@@ -102,12 +102,12 @@ class Reconfiguration:
             await self._wait_for_new_leader()
         except (NotCaughtUp, NotLeader, StoreUnavailable):
             pass
-        return self._core.role is not Role.LEADER
+        return self._core.role is not RaftRole.LEADER
 
     async def _wait_for_new_leader(self) -> None:
         try:
             async with asyncio.timeout(self._election_seconds):
-                while self._core.role is Role.LEADER:
+                while self._core.role is RaftRole.LEADER:
                     await self._wait()
         except TimeoutError:
             raise StoreUnavailable("no other member took over in time: this one still leads") from None
@@ -144,7 +144,7 @@ class Reconfiguration:
                 and not mark.configuration.is_joint
             ):
                 return
-            if core.term != term or core.role is not Role.LEADER:
+            if core.term != term or core.role is not RaftRole.LEADER:
                 raise NotLeader(core.leader)
             await self._wait()
 
@@ -167,10 +167,10 @@ class Reconfiguration:
 
 def _begin(core: RaftCore, plan: Plan) -> tuple[int, int]:
     """Proposes the planned change; its term and the index of its entry."""
-    if core.role is not Role.LEADER:
+    if core.role is not RaftRole.LEADER:
         raise NotLeader(core.leader)
-    active = frozenset((core.node, *(each.node for each in core.progress() if each.active)))
+    active = frozenset((core.node, *(each.node for each in core.progress() if each.is_healthy)))
     change = plan(core.configuration, active)
     if not changes(core.configuration, change):
         return core.term, core.last_index
-    return core.term, core.change(change.voters, change.learners, change.context)
+    return core.term, core.change_membership(change.voters, change.learners, change.context)

@@ -16,7 +16,7 @@ from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, Ready, Role, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, RaftRole, Ready, SnapshotMark
 from orchestra.store.replication.network.messages import (
     Answer,
     Ask,
@@ -173,12 +173,12 @@ class Driver:
             Propose: self._forwarding.take,
             ProposeRefused: lambda refused: self._proposals.busy(refused.sequences, self._loop.time()),
             Ask: events.asked,
-            Busy: lambda busy: core.excuse(busy.frm, busy.term),
+            Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             Answer: lambda message: requests.leader.answered(message.answer),
         }
         self._stopping = False
         # Whether the log has had a configuration with this member: a new one may not have received it yet.
-        self._belonged = directory.mark.index > 0 and core.node in directory.mark.configuration.everyone
+        self._belonged = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
 
     async def run(self) -> None:
         """Until `stop`. Raises: StorageError, MemberRemoved."""
@@ -192,7 +192,7 @@ class Driver:
                 if not (ready.entries or ready.hard_state or ready.chunks):
                     await self._finish(ready)
                 elif await self._persist(ready):
-                    await self._finish(core.current)
+                    await self._finish(core.current_ready)
                     self._events.written()
                 if self._stopping:
                     break
@@ -241,8 +241,8 @@ class Driver:
         self._wakeup.wake()
 
     def _lost(self, peer: int) -> None:
-        self.core.suspect(peer)
-        self.core.unreachable(peer)
+        self.core.report_disconnected(peer)
+        self.core.report_unreachable(peer)
 
     def restored(self, peer: int) -> None:
         """The link is open again: sends again what may have been lost with it."""
@@ -250,7 +250,7 @@ class Driver:
         self._wakeup.wake()
 
     def _restored(self, peer: int) -> None:
-        self.core.reachable(peer)
+        self.core.report_reachable(peer)
         if peer == self.core.leader:
             self._forwarding.resend(self._loop.time())
             self._requests.leader.leader_is(peer)
@@ -288,7 +288,9 @@ class Driver:
         core = self.core
         self._links.follow(core.configuration)
         self._events.updated()
-        self._ticking.run(not (core.role is Role.LEADER and core.configuration.everyone == {core.node}))
+        self._ticking.run(
+            not (core.role is RaftRole.LEADER and core.configuration.all_members == {core.node})
+        )
         if self._proposals.unsent:
             self._send_proposals()
         if self._reads.to_ask:
@@ -306,7 +308,7 @@ class Driver:
     def _send_proposals(self) -> None:
         proposals = self._proposals
         batching = self._requests.batching
-        if self.core.role is not Role.LEADER:
+        if self.core.role is not RaftRole.LEADER:
             # The leader batches them.
             batching.end()
         elif batching.should_wait(proposals.unsent, len(proposals), proposals.waiting_bytes):
@@ -332,7 +334,7 @@ class Driver:
                 await interim
 
     def _begin_interim(self) -> None:
-        if self.core.has_interim:
+        if self.core.allows_interim_ready:
             self._interim = self._loop.create_task(self._run_interim())
             self._watch(self._interim)
 
@@ -340,7 +342,7 @@ class Driver:
         """Does what needs no disk, until the write has ended."""
         while self._interim is not None and not self._stopping:
             self._take_in()
-            if (ready := self.core.interim()) is None:
+            if (ready := self.core.interim_ready()) is None:
                 await self._wakeup.wait()
             else:
                 self._links.send(ready.send_now)
@@ -366,11 +368,11 @@ class Driver:
         except DiskFull as error:
             log.warning("the disk is too full for the leader's snapshot: it will be sent again", why=error)
             await self._incoming.discard()
-            return self.core.abandon_incoming()
+            return self.core.abandon_incoming_snapshot()
         old = self._applier.machine
         self._applier.replace(machine, ready.install)
         self._trimming.jumped(ready.install.index)
-        self._belonged = self._belonged or self.core.node in ready.install.configuration.everyone
+        self._belonged = self._belonged or self.core.node in ready.install.configuration.all_members
         self._reads.applied(ready.install.index)
         self._events.installed(ready.install)
         for _ in old.dismantle():
@@ -413,17 +415,17 @@ class Driver:
     def _needed(self) -> int | None:
         """The last entry that all followers have; None without followers."""
         core = self.core
-        if core.configuration.everyone == {core.node}:
+        if core.configuration.all_members == {core.node}:
             return None
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catching_up(self) -> tuple[int, int]:
         """The last entry that all working followers have, and the size of a snapshot."""
-        matches = [each.match for each in self.core.progress() if each.active]
+        matches = [each.match for each in self.core.progress() if each.is_healthy]
         return min(matches, default=self.core.applied), self._directory.snapshot_bytes
 
     def _check_membership(self, configuration: Configuration) -> None:
-        if self.core.node in configuration.everyone:
+        if self.core.node in configuration.all_members:
             self._belonged = True
         elif self._belonged:
             raise MemberRemoved(

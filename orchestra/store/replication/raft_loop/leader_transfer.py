@@ -17,7 +17,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotCaughtUp
-from orchestra.store.raft.model import NO_NODE, Role
+from orchestra.store.raft.model import NO_NODE, RaftRole
 from orchestra.store.replication.network.messages import Echo, Probe
 from orchestra.store.replication.network.transport import Links
 from orchestra.store.replication.raft_loop.log_writer import LogWriter
@@ -163,7 +163,7 @@ class Leadership:
         core = self._core
         placement = self._placement
         now = self._time()
-        leads = core.role is Role.LEADER
+        leads = core.role is RaftRole.LEADER
         voters = core.configuration.voters
         placement.ticked(now, late_seconds)
         self._links.send(placement.probes(now, voters, leads=leads))
@@ -171,7 +171,7 @@ class Leadership:
             self._slow_seconds.clear()
         elif self._writer.is_stalled:
             # If the others are no majority, they cannot elect. Then this leader at least serves reads.
-            if now >= self._retry_at and core.is_dispensable:
+            if now >= self._retry_at and core.has_quorum_without_self:
                 self._retry_at = now + _RETRY_SECONDS
                 self._transfer(NO_NODE, "this member's disk is full, or hangs")
         elif successor := placement.successor(now, voters):

@@ -9,7 +9,7 @@ from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import NoSpace
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
-from orchestra.store.raft.model import Entry, EntryKind, Ready, Role
+from orchestra.store.raft.model import Entry, EntryKind, RaftRole, Ready
 from orchestra.store.replication.health import DISK_FULL, Condition, disk_hangs, slow_disk
 from orchestra.store.replication.requests.proposals import Proposals, stamp_of
 from orchestra.store.replication.storage.io_thread import IoThread
@@ -136,7 +136,9 @@ class LogWriter:
             except DiskFull as error:
                 # Writes are refused only if the others cannot commit them without this disk.
                 core = self._core
-                is_needed = not core.has_interim or (core.role is Role.LEADER and not core.is_dispensable)
+                is_needed = not core.allows_interim_ready or (
+                    core.role is RaftRole.LEADER and not core.has_quorum_without_self
+                )
                 self.disk_full = f"{error}: {_REFUSING if is_needed else _PASSING_ON}"
                 if self._core.discard_unpersisted():
                     self._refuse(ready.entries)

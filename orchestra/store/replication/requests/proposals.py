@@ -21,7 +21,7 @@ from orchestra.store.mvcc.commands import Command, check_known
 from orchestra.store.mvcc.machine import CommandResult
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader, TooManyPending
-from orchestra.store.raft.model import Role
+from orchestra.store.raft.model import RaftRole
 from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
 
 MAX_WAITING = 8192
@@ -386,7 +386,7 @@ class Forwarding:
         """
         core = self._core
         proposals = self._proposals
-        if core.role is Role.LEADER:
+        if core.role is RaftRole.LEADER:
             for _ in range(_BATCHES):
                 batch = proposals.take()
                 if not batch:
@@ -408,7 +408,7 @@ class Forwarding:
         """Sends proposals to the leader again that were sent before a time and are not applied yet."""
         core = self._core
         proposals = self._proposals
-        if core.role is Role.LEADER or not core.leader:
+        if core.role is RaftRole.LEADER or not core.leader:
             return
         oldest = proposals.oldest_sent_at()
         if oldest is not None and oldest <= older_than:
@@ -421,7 +421,7 @@ class Forwarding:
         No answer if this member does not lead that term: the first entry of a later term tells the sender.
         """
         core = self._core
-        if core.role is not Role.LEADER or core.term != propose.term:
+        if core.role is not RaftRole.LEADER or core.term != propose.term:
             return
         self._taken.begin(core.term)
         new = [at for at in self._taken.new(propose) if self._is_known(propose, at)]

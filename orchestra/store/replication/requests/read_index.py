@@ -17,7 +17,7 @@ from orchestra.store.replication.requests.proposals import MAX_WAITING
 
 
 class _Core(Protocol):
-    def read(self, id: int) -> None: ...
+    def read_index(self, id: int) -> None: ...
 
 
 class _Reader:
@@ -97,7 +97,7 @@ class Reads:
         self._dropped = False
         if self._unanswered_since is None:
             self._unanswered_since = self._asked_at
-        core.read(self._next_id)
+        core.read_index(self._next_id)
 
     def ask_again(self, core: _Core) -> None:
         """Called at every tick: repeats a request that was dropped, or is without an answer for too long."""

@@ -202,7 +202,7 @@ class ReplicatedLog:
         if configuration is self._current_in:
             return True
         is_current = (
-            len(configuration.everyone) == 1
+            len(configuration.all_members) == 1
             and core.node in configuration.voters
             and not configuration.outgoing
             and applied >= self._restored_index

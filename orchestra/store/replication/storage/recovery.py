@@ -6,7 +6,7 @@ from dataclasses import replace
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Configuration, EntryKind, RaftSettings
-from orchestra.store.raft.state import Restored
+from orchestra.store.raft.state import RestoredState
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 
@@ -37,6 +37,6 @@ def restored_core(directory: DataDirectory, settings: MemberSettings, rng: rando
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),
-        Restored(hard_state, mark, entries, mark.index),
+        RestoredState(hard_state, mark, entries, mark.index),
         rng,
     )

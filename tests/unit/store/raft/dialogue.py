@@ -151,20 +151,20 @@ class Dialogue:
         self.said.append(f"from index {index}")
 
     def do_read(self, words: list[str], named: dict[str, str]) -> None:
-        self.group[int(words[0])].read(int(words[1]))
+        self.group[int(words[0])].read_index(int(words[1]))
 
     def do_transfer(self, words: list[str], named: dict[str, str]) -> None:
         self.group[int(words[0])].transfer_leadership(int(words[1]) if len(words) > 1 else 0)
 
     def do_suspect(self, words: list[str], named: dict[str, str]) -> None:
-        self.group[int(words[0])].suspect(int(words[1]))
+        self.group[int(words[0])].report_disconnected(int(words[1]))
 
     def do_unreachable(self, words: list[str], named: dict[str, str]) -> None:
-        self.group[int(words[0])].unreachable(int(words[1]))
+        self.group[int(words[0])].report_unreachable(int(words[1]))
 
     def do_change(self, words: list[str], named: dict[str, str]) -> None:
         voters, learners = _numbers(named["voters"]), _numbers(named.get("learners", ""))
-        index = self.group[int(words[0])].change(frozenset(voters), frozenset(learners), b"")
+        index = self.group[int(words[0])].change_membership(frozenset(voters), frozenset(learners), b"")
         self.said.append(f"at index {index}")
 
     def do_work(self, words: list[str], named: dict[str, str]) -> None:
@@ -179,7 +179,7 @@ class Dialogue:
             self.said.append(
                 f"{number}: has no room for piece {', '.join(str(c.sequence) for c in ready.chunks)}"
             )
-            ready = node.core.abandon_incoming()
+            ready = node.core.abandon_incoming_snapshot()
         self.describe(number, ready)
         self.group.send(ready.send_now)
         node.persist(ready)
@@ -286,7 +286,7 @@ class Dialogue:
     def do_progress(self, words: list[str], named: dict[str, str]) -> None:
         for each in self.group[int(words[0])].progress():
             kind = "learner" if each.is_learner else "voter"
-            active = "" if each.active else ", silent"
+            active = "" if each.is_healthy else ", silent"
             self.said.append(
                 f"{each.node}: {kind}, {each.state}, match {each.match}, next {each.next}{active}"
             )

@@ -13,14 +13,14 @@ from orchestra.store.raft.model import (
     EntryKind,
     HardState,
     Message,
+    RaftRole,
     RaftSettings,
     ReadState,
     Ready,
-    Role,
     SnapshotChunk,
     SnapshotMark,
 )
-from orchestra.store.raft.state import Restored
+from orchestra.store.raft.state import RestoredState
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Node:
 
     def start(self) -> None:
         disk = self.disk
-        restored = Restored(disk.hard_state, disk.mark, list(disk.entries), disk.mark.index)
+        restored = RestoredState(disk.hard_state, disk.mark, list(disk.entries), disk.mark.index)
         self.core = RaftCore(self.settings, restored, random.Random(f"{self.seed}/{self.starts}"))
         self.starts += 1
         self.state = list(disk.state)
@@ -149,7 +149,7 @@ class Group:
             return False
         self.send(ready.send_now)
         if node.full and ready.chunks:
-            ready = node.core.abandon_incoming()
+            ready = node.core.abandon_incoming_snapshot()
         node.persist(ready)
         self.send(ready.send_after_sync)
         self.finish(node, ready)
@@ -204,7 +204,7 @@ class Group:
         """Makes a member the leader."""
         self[number].campaign()
         self.settle()
-        assert self[number].role is Role.LEADER
+        assert self[number].role is RaftRole.LEADER
         return self[number]
 
     def separate(self, *numbers: int) -> None:
@@ -218,7 +218,9 @@ class Group:
         self.cut.clear()
 
     def leaders(self) -> list[int]:
-        return [number for number, node in self.nodes.items() if node.up and node.core.role is Role.LEADER]
+        return [
+            number for number, node in self.nodes.items() if node.up and node.core.role is RaftRole.LEADER
+        ]
 
     def log_of(self, number: int) -> list[tuple[int, int, bytes]]:
         """Index, term and data of each entry on disk."""

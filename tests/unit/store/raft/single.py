@@ -11,13 +11,13 @@ from orchestra.store.raft.model import (
     EntryKind,
     HardState,
     Message,
+    RaftRole,
     RaftSettings,
     Ready,
-    Role,
     SnapshotMark,
     VoteResponse,
 )
-from orchestra.store.raft.state import Restored
+from orchestra.store.raft.state import RestoredState
 
 
 def entry(term: int, index: int, data: bytes = b"x") -> Entry:
@@ -45,7 +45,7 @@ def core(
     if term is None:
         term = log[-1].term if log else 0
     first = configuration or Configuration(frozenset(range(1, members + 1)))
-    restored = Restored(HardState(term, vote, commit), SnapshotMark(0, 0, first), log, 0)
+    restored = RestoredState(HardState(term, vote, commit), SnapshotMark(0, 0, first), log, 0)
     return RaftCore(RaftSettings(node=node, **settings), restored, random.Random(seed))  # type: ignore[arg-type]
 
 
@@ -79,7 +79,7 @@ def elected(member: RaftCore) -> RaftCore:
         term = member.term + 1 if pre else member.term
         for peer in sorted(member.configuration.all_voters - {member.node}):
             member.step(VoteResponse(peer, member.node, term, True, pre))
-    assert member.role is Role.LEADER
+    assert member.role is RaftRole.LEADER
     sent(member)
     return member
 

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from orchestra.store.raft.model import Heartbeat, Role, VoteRequest, VoteResponse
+from orchestra.store.raft.model import Heartbeat, RaftRole, VoteRequest, VoteResponse
 from tests.unit.store.raft.group import three
 from tests.unit.store.raft.single import core, elected, entries, sent, to
 
@@ -16,13 +16,13 @@ class TestSuspicion:
         group = three()
         group.nodes[1].crash()
         for number in (2, 3):
-            group[number].suspect(1)
+            group[number].report_disconnected(1)
         group.tick(6)
         assert len(group.leaders()) == 1
 
     def test_a_single_suspecting_member_does_not_depose_the_leader(self) -> None:
         group = three()
-        group[3].suspect(1)
+        group[3].report_disconnected(1)
         group.cut.add((1, 3))
         group.tick(8)
         group.heal()
@@ -33,24 +33,24 @@ class TestSuspicion:
     def test_a_message_of_the_leader_ends_the_suspicion(self) -> None:
         member = core(term=1)
         to(member, Heartbeat(2, 1, 1, 0))
-        member.suspect(2)
+        member.report_disconnected(2)
         for _ in range(30):
             to(member, Heartbeat(2, 1, 1, 0))
             member.tick()
-        assert member.role is Role.FOLLOWER
+        assert member.role is RaftRole.FOLLOWER
 
     def test_broken_links_between_followers_are_ignored(self) -> None:
         member = core(term=1)
         to(member, Heartbeat(2, 1, 1, 0))
-        member.suspect(3)
+        member.report_disconnected(3)
         for _ in range(9):
             member.tick()
-        assert member.role is Role.FOLLOWER
+        assert member.role is RaftRole.FOLLOWER
 
     def test_no_early_election_with_lease_reads__thesis_6_4_1(self) -> None:
         member = core(term=1, lease_reads=True)
         to(member, Heartbeat(2, 1, 1, 0))
-        member.suspect(2)
+        member.report_disconnected(2)
         for _ in range(9):
             member.tick()
             assert to(member, VoteRequest(3, 1, 2, 5, 5)) == []
@@ -67,9 +67,9 @@ class TestHaste:
         for node in (2, 3):
             member = core(term=1, node=node, seed=seed)
             to(member, Heartbeat(1, node, 1, 0))
-            member.suspect(1)
+            member.report_disconnected(1)
             ticks[node] = 0
-            while member.role is Role.FOLLOWER:
+            while member.role is RaftRole.FOLLOWER:
                 member.tick()
                 ticks[node] += 1
         assert ticks[2] in (1, 2)
@@ -90,14 +90,14 @@ class TestHaste:
         sent(member)
         answers = to(member, VoteRequest(frm, node, 2, index, term, pre=True))
         assert answers == [VoteResponse(node, frm, 2, True, pre=True)]
-        assert member.role is (Role.FOLLOWER if yields else Role.PRE_CANDIDATE)
+        assert member.role is (RaftRole.FOLLOWER if yields else RaftRole.PRE_CANDIDATE)
 
     def test_a_granted_pre_vote_delays_the_own_election_for_a_while(self) -> None:
         member = core(entries(1), term=1, node=3)
         to(member, Heartbeat(1, 3, 1, 0))
-        member.suspect(1)
+        member.report_disconnected(1)
         ticks = 0
-        while member.role is Role.FOLLOWER:
+        while member.role is RaftRole.FOLLOWER:
             to(member, VoteRequest(2, 3, 2, 1, 1, pre=True))
             member.tick()
             ticks += 1
@@ -107,7 +107,7 @@ class TestHaste:
         group = three()
         group.nodes[1].crash()
         for number in (2, 3):
-            group[number].suspect(1)
+            group[number].report_disconnected(1)
         group.cut |= {(2, 3), (3, 2)}
         group.tick(6)
         assert not group.leaders()[1:]
@@ -118,17 +118,17 @@ class TestHaste:
     def test_an_election_is_repeated_soon_if_others_still_have_a_leader(self) -> None:
         group = three()
         group.nodes[1].crash()
-        group[2].suspect(1)
+        group[2].report_disconnected(1)
         group.tick(2)
         assert group.leaders() == []
-        group[3].suspect(1)
+        group[3].report_disconnected(1)
         group.tick(6)
         assert len(group.leaders()) == 1
 
     def test_fast_elections_end(self) -> None:
         member = core(entries(1), term=1, node=2, members=5)
         to(member, Heartbeat(1, 2, 1, 0))
-        member.suspect(1)
+        member.report_disconnected(1)
         stood = []
         for tick in range(400):
             member.tick()
@@ -141,19 +141,19 @@ class TestHaste:
     def test_the_loss_of_the_chosen_candidate_starts_an_election(self) -> None:
         member = core(entries(1), term=1, node=3)
         to(member, VoteRequest(2, 3, 2, 1, 1))
-        member.suspect(2)
+        member.report_disconnected(2)
         for _ in range(4):
             member.tick()
-        assert member.role is Role.PRE_CANDIDATE
+        assert member.role is RaftRole.PRE_CANDIDATE
 
 
 def test_a_leader_sends_a_heartbeat_when_a_link_reopens() -> None:
     member = elected(core(members=3))
-    member.reachable(2)
+    member.report_reachable(2)
     (beat,) = sent(member)
     assert isinstance(beat, Heartbeat)
     assert beat.to == 2
-    member.reachable(9)
+    member.report_reachable(9)
     assert sent(member) == []
 
 
@@ -165,26 +165,26 @@ class TestExcuses:
         member = core(term=1)
         to(member, Heartbeat(2, 1, 1, 0))
         for _ in range(30):
-            member.excuse(node, term)
+            member.report_busy(node, term)
             member.tick()
-        assert (member.role is Role.FOLLOWER) == stays
+        assert (member.role is RaftRole.FOLLOWER) == stays
 
     def test_an_excuse_does_not_end_a_suspicion(self) -> None:
         member = core(term=1)
         to(member, Heartbeat(2, 1, 1, 0))
-        member.suspect(2)
+        member.report_disconnected(2)
         for _ in range(9):
-            member.excuse(2, 1)
+            member.report_busy(2, 1)
             member.tick()
-        assert member.role is Role.PRE_CANDIDATE
+        assert member.role is RaftRole.PRE_CANDIDATE
 
     def test_a_leader_keeps_its_term_with_a_busy_follower_but_confirms_no_read(self) -> None:
         leader = three()[1]
-        leader.read(7)
+        leader.read_index(7)
         for _ in range(40):
-            leader.excuse(2, leader.term)
+            leader.report_busy(2, leader.term)
             leader.tick()
             if (ready := leader.ready()) is not None:
                 assert not ready.reads
                 leader.advance(ready)
-        assert leader.role is Role.LEADER
+        assert leader.role is RaftRole.LEADER

@@ -6,7 +6,7 @@ from orchestra.store.raft.model import (
     AppendResponse,
     Configuration,
     Heartbeat,
-    Role,
+    RaftRole,
     TimeoutNow,
     VoteRequest,
     VoteResponse,
@@ -15,15 +15,15 @@ from tests.unit.store.raft.group import Group, three
 from tests.unit.store.raft.single import append, core, drain, elected, entries, sent, to
 
 
-@pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE, Role.LEADER])
-def test_a_newer_term_makes_any_member_a_follower__paper_5_1(role: Role) -> None:
+@pytest.mark.parametrize("role", [RaftRole.FOLLOWER, RaftRole.CANDIDATE, RaftRole.LEADER])
+def test_a_newer_term_makes_any_member_a_follower__paper_5_1(role: RaftRole) -> None:
     member = core(pre_vote=False)
-    if role is Role.LEADER:
+    if role is RaftRole.LEADER:
         elected(member)
-    elif role is Role.CANDIDATE:
+    elif role is RaftRole.CANDIDATE:
         member.campaign()
     to(member, append(9, (0, 0)))
-    assert (member.role, member.term, member.leader) == (Role.FOLLOWER, 9, 2)
+    assert (member.role, member.term, member.leader) == (RaftRole.FOLLOWER, 9, 2)
 
 
 def test_a_request_of_an_older_term_is_refused_with_the_newer_one__paper_5_1() -> None:
@@ -37,14 +37,14 @@ def test_a_request_of_an_older_term_is_refused_with_the_newer_one__paper_5_1() -
 
 
 def test_everyone_starts_as_a_follower__paper_5_2() -> None:
-    assert core(entries(1, 2)).role is Role.FOLLOWER
+    assert core(entries(1, 2)).role is RaftRole.FOLLOWER
 
 
 def test_a_follower_without_a_leader_becomes_a_candidate__paper_5_2() -> None:
     member = core(term=1, pre_vote=False)
     for _ in range(20):
         member.tick()
-    assert (member.role, member.term) == (Role.CANDIDATE, 2)
+    assert (member.role, member.term) == (RaftRole.CANDIDATE, 2)
     (ready,) = drain(member)
     assert ready.hard_state is not None
     assert ready.hard_state.vote == 1
@@ -57,7 +57,7 @@ def test_election_timeouts_are_random__paper_5_2() -> None:
     for seed in range(100):
         member = core(seed=seed, pre_vote=False)
         ticks = 0
-        while member.role is Role.FOLLOWER:
+        while member.role is RaftRole.FOLLOWER:
             member.tick()
             ticks += 1
         timeouts.add(ticks)
@@ -67,17 +67,19 @@ def test_election_timeouts_are_random__paper_5_2() -> None:
 @pytest.mark.parametrize(
     ("members", "granted", "refused", "role"),
     [
-        (1, 0, 0, Role.LEADER),
-        (3, 0, 0, Role.CANDIDATE),
-        (3, 1, 0, Role.LEADER),
-        (3, 0, 2, Role.FOLLOWER),
-        (5, 1, 2, Role.CANDIDATE),
-        (5, 2, 2, Role.LEADER),
-        (5, 1, 3, Role.FOLLOWER),
-        (4, 1, 2, Role.FOLLOWER),
+        (1, 0, 0, RaftRole.LEADER),
+        (3, 0, 0, RaftRole.CANDIDATE),
+        (3, 1, 0, RaftRole.LEADER),
+        (3, 0, 2, RaftRole.FOLLOWER),
+        (5, 1, 2, RaftRole.CANDIDATE),
+        (5, 2, 2, RaftRole.LEADER),
+        (5, 1, 3, RaftRole.FOLLOWER),
+        (4, 1, 2, RaftRole.FOLLOWER),
     ],
 )
-def test_a_majority_of_votes_decides__paper_5_2(members: int, granted: int, refused: int, role: Role) -> None:
+def test_a_majority_of_votes_decides__paper_5_2(
+    members: int, granted: int, refused: int, role: RaftRole
+) -> None:
     member = core(members=members, pre_vote=False)
     member.campaign()
     for peer in range(2, 2 + granted):
@@ -91,7 +93,7 @@ def test_the_same_vote_counts_once__paper_5_2() -> None:
     member = core(members=5, pre_vote=False)
     member.campaign()
     to(member, *[VoteResponse(2, 1, 1, True)] * 4)
-    assert member.role is Role.CANDIDATE
+    assert member.role is RaftRole.CANDIDATE
 
 
 @pytest.mark.parametrize(("vote", "granted"), [(0, True), (2, True), (3, False)])
@@ -115,7 +117,7 @@ def test_a_candidate_follows_the_leader_of_its_term__paper_5_2() -> None:
     member = core(pre_vote=False)
     member.campaign()
     to(member, append(1, (0, 0)))
-    assert (member.role, member.leader) == (Role.FOLLOWER, 2)
+    assert (member.role, member.leader) == (RaftRole.FOLLOWER, 2)
 
 
 @pytest.mark.parametrize(
@@ -145,14 +147,14 @@ def test_only_a_granted_vote_restarts_the_timeout__paper_5_2() -> None:
     for _ in range(19):
         to(member, VoteRequest(3, 1, member.term + 1, 1, 1))
         member.tick()
-        stood.append(member.role is Role.CANDIDATE)
+        stood.append(member.role is RaftRole.CANDIDATE)
     assert any(stood)
 
 
 def test_pre_vote_changes_neither_term_nor_vote__thesis_9_6() -> None:
     member = core(entries(1), term=1)
     member.campaign()
-    assert (member.role, member.term) == (Role.PRE_CANDIDATE, 1)
+    assert (member.role, member.term) == (RaftRole.PRE_CANDIDATE, 1)
     (ready,) = drain(member)
     assert ready.hard_state is None
     voter = core(entries(1), term=1, node=2)
@@ -206,7 +208,7 @@ def test_a_leader_without_a_majority_steps_down__thesis_6_2() -> None:
     group = three()
     group.separate(1)
     group.tick(20, 1)
-    assert group[1].role is Role.FOLLOWER
+    assert group[1].role is RaftRole.FOLLOWER
     assert group[1].leader == 0
 
 
@@ -217,7 +219,7 @@ def test_a_learner_is_never_a_candidate_but_may_vote__thesis_4_2_1() -> None:
         member.tick()
     member.campaign()
     assert to(member, TimeoutNow(2, 1, 0)) == []
-    assert member.role is Role.FOLLOWER
+    assert member.role is RaftRole.FOLLOWER
     assert to(member, VoteRequest(2, 1, 1, 0, 0)) == [VoteResponse(1, 2, 1, True)]
 
 
@@ -227,15 +229,15 @@ def test_votes_of_both_sides_are_needed_while_the_voters_change__paper_6() -> No
     member.campaign()
     assert [message.to for message in sent(member)] == [2, 3, 4, 5]
     to(member, VoteResponse(4, 1, 1, True), VoteResponse(5, 1, 1, True))
-    assert member.role is Role.CANDIDATE
+    assert member.role is RaftRole.CANDIDATE
     to(member, VoteResponse(3, 1, 1, True))
-    assert member.role is Role.LEADER
+    assert member.role is RaftRole.LEADER
 
 
 def test_the_only_voter_is_elected_at_once() -> None:
     member = core(members=1)
     member.campaign()
-    assert member.role is Role.LEADER
+    assert member.role is RaftRole.LEADER
     ready = member.ready()
     assert ready is not None
     # What it leads with is durable before anything is applied.

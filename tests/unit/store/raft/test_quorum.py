@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orchestra.store.raft.model import Configuration
-from orchestra.store.raft.quorum import decided, reached_by_majority
+from orchestra.store.raft.quorum import reached_by_majority, vote_result
 
 few = st.frozensets(st.integers(1, 7), max_size=5)
 
@@ -48,11 +48,11 @@ def test_votes_decide_when_no_further_vote_can_change_it(
     configuration = Configuration(voters, outgoing)
     missing = sorted(configuration.all_voters - votes.keys())
     outcomes = {
-        decided(configuration, {**votes, **dict(zip(missing, rest, strict=True))})
+        vote_result(configuration, {**votes, **dict(zip(missing, rest, strict=True))})
         for rest in product((True, False), repeat=len(missing))
     }
     expected = outcomes.pop() if len(outcomes) == 1 else None
-    assert decided(configuration, votes) is expected
+    assert vote_result(configuration, votes) is expected
 
 
 def test_two_majorities_overlap() -> None:
@@ -63,6 +63,6 @@ def test_two_majorities_overlap() -> None:
             set(group)
             for size in range(1, len(everyone) + 1)
             for group in combinations(everyone, size)
-            if decided(configuration, dict.fromkeys(group, True))
+            if vote_result(configuration, dict.fromkeys(group, True))
         ]
         assert all(a & b for a in winning for b in winning)

@@ -16,7 +16,7 @@ from orchestra.store.raft.model import (
     ReadState,
     SnapshotMark,
 )
-from orchestra.store.raft.state import Restored
+from orchestra.store.raft.state import RestoredState
 from tests.unit.store.raft.single import core, drain, elected, entries, entry, sent, to
 
 
@@ -97,7 +97,7 @@ def test_a_stored_commit_index_may_be_ahead_of_the_log() -> None:
 def test_an_inconsistent_state_on_disk_is_refused(
     mark: int, log: list[Entry], applied: int, term: int
 ) -> None:
-    restored = Restored(
+    restored = RestoredState(
         HardState(term, 0, 0), SnapshotMark(mark, 1, Configuration(frozenset({1}))), log, applied
     )
     with pytest.raises(ValueError):
@@ -112,10 +112,10 @@ class TestTakingBack:
         member.campaign()
         drain(member)
         member.propose([b"a"])
-        member.read(1)
+        member.read_index(1)
         assert member.ready() is not None
         assert member.discard_unpersisted()
-        assert (member.last_index, member.commit, member.pending_bytes) == (1, 1, 0)
+        assert (member.last_index, member.commit, member.uncommitted_bytes) == (1, 1, 0)
         (ready,) = drain(member)
         assert ready.committed == []
         # The read waits for nothing that is gone.
@@ -144,11 +144,11 @@ class TestTakingBack:
         member.campaign()
         drain(member)
         before = member.configuration
-        member.change(frozenset({1}), frozenset(), b"new")
+        member.change_membership(frozenset({1}), frozenset(), b"new")
         assert member.ready() is not None
         assert member.discard_unpersisted()
         assert member.configuration == before
-        member.change(frozenset({1}), frozenset(), b"newer")
+        member.change_membership(frozenset({1}), frozenset(), b"newer")
 
     def test_the_first_entry_of_a_term_is_not_removed(self) -> None:
         member = core(members=1)
@@ -168,7 +168,7 @@ class TestTakingBack:
         member = core(members=1)
         member.campaign()
         drain(member)
-        member.change(frozenset({1}), frozenset({2}), b"")
+        member.change_membership(frozenset({1}), frozenset({2}), b"")
         assert member.ready() is not None
         assert not member.discard_unpersisted()
 

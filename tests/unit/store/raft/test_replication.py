@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.store.raft.errors import NotLeader, TooManyPending
-from orchestra.store.raft.model import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse, Role
+from orchestra.store.raft.model import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse, RaftRole
 from tests.unit.store.raft.group import Group, three
 from tests.unit.store.raft.single import append, core, drain, elected, entries, entry, log_terms, sent, to
 
@@ -78,7 +78,7 @@ def test_followers_logs_converge_to_the_leaders__paper_figure_7(follower: tuple[
                     messages += isinstance(message, AppendRequest) and message.to == 2
                     members[message.to].step(message)
         for member in members.values():
-            if member.role is not Role.LEADER:
+            if member.role is not RaftRole.LEADER:
                 continue
             member.tick()
     assert log_terms(other) == log_terms(third) == [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, leader.term]
@@ -233,7 +233,7 @@ def test_a_broken_link_stops_the_stream_until_it_answers() -> None:
     to(member, AppendResponse(2, 1, 1, 1))
     member.propose([b"a"])
     assert len(sent(member)) == 1
-    member.unreachable(2)
+    member.report_unreachable(2)
     assert len(sent(member)) == 1
     member.propose([b"b"])
     assert sent(member) == []
@@ -257,7 +257,7 @@ class TestBounds:
             member.propose([b"b", b"c" * 100])
         assert member.last_index == 2
         to(member, AppendResponse(2, 1, 1, 2))
-        assert member.pending_bytes == 0
+        assert member.uncommitted_bytes == 0
         member.propose([b"c" * 100])
 
     def test_a_proposal_over_the_bound_is_taken_when_nothing_is_pending(self) -> None:

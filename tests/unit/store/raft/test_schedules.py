@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from orchestra.store.raft.errors import NotCaughtUp, RaftRefused
-from orchestra.store.raft.model import Entry, EntryKind, Message, Ready, Role
+from orchestra.store.raft.model import Entry, EntryKind, Message, RaftRole, Ready
 from tests.unit.store.raft.group import Group, Node
 
 SEEDS = 100
@@ -41,7 +41,7 @@ class Checker:
         core = node.core
         if not node.up:
             return
-        if core.role is Role.LEADER:
+        if core.role is RaftRole.LEADER:
             seen = self.leaders.setdefault(core.term, node.id)
             assert seen == node.id, f"election safety: {seen} and {node.id} lead term {core.term}"
             for index in range(max(core.first_index, self.highest - 20), self.highest + 1):
@@ -168,7 +168,7 @@ class Schedule:
             node.disk.write(ready.hard_state, written)
             return node.crash()
         if ready.chunks and rng.random() < 0.2:
-            ready = node.core.abandon_incoming()
+            ready = node.core.abandon_incoming_snapshot()
             self.abandoned += 1
         self.checker.persisted(node, ready.entries)
         node.persist(ready)
@@ -187,7 +187,7 @@ class Schedule:
         return None
 
     def propose(self, node: Node) -> None:
-        if node.core.role is Role.LEADER:
+        if node.core.role is RaftRole.LEADER:
             datas = [b"%d" % (self.proposed + i) for i in range(self.rng.choice([1, 1, 3]))]
             self.proposed += len(datas)
             try:
@@ -198,35 +198,35 @@ class Schedule:
     def read(self, node: Node) -> None:
         self.asked += 1
         self.checker.reads[node.id, node.starts, self.asked] = self.checker.highest
-        node.core.read(self.asked)
+        node.core.read_index(self.asked)
 
     def disturb(self, node: Node) -> None:
         rng = self.rng
         other = rng.choice(self.numbers)
         match rng.randrange(5):
             case 0:
-                node.core.suspect(other)
+                node.core.report_disconnected(other)
             case 1:
-                node.core.unreachable(other)
+                node.core.report_unreachable(other)
             case 2:
                 node.core.campaign()
             case 3:
                 self.group.offers_snapshots = not self.group.offers_snapshots
             case _:
-                if node.core.role is Role.LEADER:
+                if node.core.role is RaftRole.LEADER:
                     try:
                         node.core.transfer_leadership(rng.choice([0, other]))
                     except NotCaughtUp:
                         return
 
     def change(self, node: Node) -> None:
-        if node.core.role is not Role.LEADER:
+        if node.core.role is not RaftRole.LEADER:
             return
         rng = self.rng
         voters = frozenset(rng.sample(self.numbers, rng.randrange(1, 5)))
         learners = frozenset(rng.sample(self.numbers, rng.randrange(3))) - voters
         try:
-            node.core.change(voters, learners, b"%d" % self.asked)
+            node.core.change_membership(voters, learners, b"%d" % self.asked)
         except RaftRefused:
             return
 
@@ -265,7 +265,7 @@ class Schedule:
             if not (core.configuration.is_joint or core.configuration_at(core.commit).is_joint):
                 # Removed members are stopped: without pre-vote they would start elections forever (thesis
                 # §4.2.3).
-                for number in set(self.numbers) - core.configuration.everyone:
+                for number in set(self.numbers) - core.configuration.all_members:
                     group.nodes[number].crash()
             if proposed is None or core.term_at(proposed) is None:
                 try:
@@ -274,8 +274,8 @@ class Schedule:
                     continue
             if core.configuration.is_joint:
                 continue
-            if all(group[number].applied == core.last_index for number in core.configuration.everyone):
-                states = {tuple(group.nodes[number].state) for number in core.configuration.everyone}
+            if all(group[number].applied == core.last_index for number in core.configuration.all_members):
+                states = {tuple(group.nodes[number].state) for number in core.configuration.all_members}
                 assert len(states) == 1
                 return
         if not (self.is_calm):

@@ -245,7 +245,7 @@ class TestNoRoom:
         ready = member.ready()
         assert ready is not None
         assert ready.install is not None
-        instead = member.abandon_incoming()
+        instead = member.abandon_incoming_snapshot()
         assert (instead.chunks, instead.install, instead.entries) == ((), None, [])
         # That entry 4 is there is not said either: it is not written yet.
         assert instead.send_after_sync == [SnapshotResponse(1, 2, 3, 9, 0, stream=1, refused=True)]
@@ -264,7 +264,7 @@ class TestNoRoom:
         member.step(append(3, (1, 1), [entry(3, 2)], commit=1))
         member.step(piece(9, 0))
         assert member.ready() is not None
-        instead = member.abandon_incoming()
+        instead = member.abandon_incoming_snapshot()
         assert instead.hard_state is not None
         assert (instead.hard_state.term, instead.must_sync) == (3, True)
         assert [each.index for each in instead.entries] == [2]
@@ -273,11 +273,11 @@ class TestNoRoom:
     def test_abandoning_needs_chunks(self) -> None:
         member = core(entries(1), term=1)
         with pytest.raises(AssertionError):
-            member.abandon_incoming()
+            member.abandon_incoming_snapshot()
         member.step(append(3, (1, 1)))
         assert member.ready() is not None
         with pytest.raises(AssertionError):
-            member.abandon_incoming()
+            member.abandon_incoming_snapshot()
 
     def test_the_pause_before_the_next_snapshot_grows_to_a_bound(self) -> None:
         group = behind()

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.store.raft.errors import NotCaughtUp, NotLeader, TooManyPending
-from orchestra.store.raft.model import AppendResponse, Role, TimeoutNow
+from orchestra.store.raft.model import AppendResponse, RaftRole, TimeoutNow
 from tests.unit.store.raft.group import three
 from tests.unit.store.raft.single import core, elected, sent, to
 
@@ -13,7 +13,7 @@ def test_the_chosen_member_leads_at_once__thesis_3_10() -> None:
     group[1].transfer_leadership(3)
     group.settle()
     assert group.leaders() == [3]
-    assert group[1].role is Role.FOLLOWER
+    assert group[1].role is RaftRole.FOLLOWER
 
 
 def test_without_a_choice_the_newest_log_wins__thesis_3_10() -> None:
@@ -51,7 +51,7 @@ def test_a_transfer_that_times_out_leaves_the_leader__thesis_3_10() -> None:
 def test_a_member_that_restarted_while_nothing_is_written_can_take_over() -> None:
     group = three()
     group.nodes[2].crash()
-    group[1].unreachable(2)
+    group[1].report_unreachable(2)
     group.nodes[2].start()
     group.tick(4)
     group[1].transfer_leadership(2)
@@ -97,7 +97,7 @@ def test_a_cold_member_stands_after_the_others(cold, link_breaks) -> None:
         group[number].set_cold(True)
     group.separate(1)
     for number in (2, 3) if link_breaks else ():
-        group[number].suspect(1)
+        group[number].report_disconnected(1)
     group.tick(10 if link_breaks else 60)
     (leader,) = set(group.leaders()) - {1}
     assert leader not in cold or len(cold) == 2

@@ -6,7 +6,7 @@ from pathlib import Path
 from orchestra.base.clock import Clock
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.persistence.disk import Disk
-from orchestra.store.raft.model import Configuration, Role
+from orchestra.store.raft.model import Configuration, RaftRole
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import CannotLead, encode
 from orchestra.store.replication.settings import MemberSettings
@@ -125,4 +125,4 @@ def id_of(member: Member) -> int:
 
 
 def leads(member: Member) -> bool:
-    return member.status().role is Role.LEADER
+    return member.status().role is RaftRole.LEADER

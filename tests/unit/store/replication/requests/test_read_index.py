@@ -15,7 +15,7 @@ class Asked:
     def __init__(self) -> None:
         self.ids: list[int] = []
 
-    def read(self, id: int) -> None:
+    def read_index(self, id: int) -> None:
         self.ids.append(id)
 
 
