@@ -1,7 +1,10 @@
 """The registry of kinds: what every kind's module must provide."""
 
+from importlib import import_module
+
 import pytest
 
+from orchestra.objects import kinds
 from orchestra.objects.codec import schema_of
 from orchestra.objects.generic import docs
 from orchestra.objects.generic.docs import field_doc, message_doc
@@ -108,3 +111,12 @@ def test_documented_fields_of_shared_messages_exist() -> None:
     assert [f"{m}.{f}" for m, f in documented if f and f not in messages.get(m, ())] == []
     assert field_doc(DEPLOYMENT, "PodSpec", "containers")
     assert field_doc(DEPLOYMENT, "Nothing", "nowhere") == ""
+
+
+def test_each_kind_is_annotated_with_its_own_message() -> None:
+    """mypy trusts these annotations, because a kind finds its message by name."""
+    constants = {name: value for name, value in vars(kinds).items() if isinstance(value, Kind)}
+    assert len(constants) == len(KINDS)
+    for name, kind in constants.items():
+        module, message = kinds.__annotations__[name].removeprefix("Kind[").removesuffix("]").split(".")
+        assert getattr(import_module(f"orchestra.pb.{module}"), message) is kind.message
