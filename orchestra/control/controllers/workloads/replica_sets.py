@@ -39,7 +39,7 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.kinds.families import ReplicaSetLike
-from orchestra.pb import apps, core
+from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER
 
 _COMPONENTS: Mapping[Kind, str] = {
@@ -154,9 +154,7 @@ class ReplicasReconciler:
         if is_changed:
             await self._writes.write_status(key, owner, status)
 
-    def _can_wait(
-        self, owner: ReplicaSetLike, status: apps.ReplicaSetStatus | core.ReplicationControllerStatus
-    ) -> bool:
+    def _can_wait(self, owner: ReplicaSetLike, status: replica_sets.ReplicasStatus) -> bool:
         """Whether a new status has only other counts, and no rollout goes by them."""
         controller = controller_of(owner.metadata)
         sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()

@@ -26,6 +26,8 @@ from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 
+ReplicasStatus = apps.ReplicaSetStatus | core.ReplicationControllerStatus
+
 # Pods created or deleted in one reconcile at most; the next one does the rest.
 BURST_MAX = 500
 # A plan may be paused after this many pods, which take a millisecond or two.
@@ -261,7 +263,7 @@ def counts_of(owner: ReplicaSetLike, active: Sequence[core.Pod], now_ns: int) ->
 
 def status(
     owner: ReplicaSetLike, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
-) -> Any:
+) -> ReplicasStatus:
     """The owner's new status; equal to owner.status when nothing changed. now_ns: wall time."""
     old = owner.status
     new = type(old)()
@@ -281,7 +283,7 @@ def status(
     return new
 
 
-def is_mere_progress(old: Any, new: Any) -> bool:
+def is_mere_progress(old: ReplicasStatus, new: ReplicasStatus) -> bool:
     """Whether a new status answers no new spec, changes no condition, and tells of no total outage."""
     return bool(
         new.observedGeneration == old.observedGeneration
