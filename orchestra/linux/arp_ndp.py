@@ -1,6 +1,13 @@
-"""Encodes and decodes ARP and NDP messages as payloads of Ethernet frames. Pure.
+"""Encodes and decodes ARP and NDP messages as payloads of Ethernet frames. This module does no I/O.
 
-Agents use them to announce LoadBalancer addresses, and masters to announce their virtual IP.
+Agents use it to announce LoadBalancer addresses, and masters to announce their virtual IP. All addresses are
+packed bytes: 4 for IPv4, which uses ARP, 16 for IPv6, which uses NDP, and 6 for a MAC address.
+
+The byte offsets in the code are those of these formats:
+
+- ARP: header 0-7, sender MAC 8-13, sender IP 14-17, target MAC 18-23, target IP 24-27.
+- IPv6: payload length 4-5, next header 6, hop limit 7, source 8-23, destination 24-39, ICMPv6 from 40 on.
+- NDP, within ICMPv6: type 0, code 1, checksum 2-3, flags 4-7, target address 8-23, then options.
 
 Source: RFC 826 and RFC 5227 (ARP), RFC 4861 (NDP), RFC 2464 (IPv6 over Ethernet).
 """
@@ -14,15 +21,20 @@ from orchestra.linux.ip import checksum
 # EtherTypes.
 ARP = 0x0806
 IPV6 = 0x86DD
+# The broadcast MAC address.
 BROADCAST: Final = b"\xff" * 6
+# The IP protocol number of ICMPv6, and the ICMPv6 types of NDP's query and reply.
 ICMPV6 = 58
 SOLICITATION = 135
 NEIGHBOUR_ADVERTISEMENT = 136
 
+# ARP headers: hardware type Ethernet, protocol IPv4, the two address lengths, and the operation.
 _ARP_REQUEST: Final = struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1)
 _ARP_REPLY: Final = _ARP_REQUEST[:-1] + b"\x02"
+# Flags of a neighbour advertisement.
 _SOLICITED = 0x40
 _OVERRIDE = 0x20
+# The multicast group ff02::1. The MAC address of a group is 33:33 and the group's last four bytes.
 _ALL_NODES: Final = b"\xff\x02" + bytes(13) + b"\x01"
 _ALL_NODES_MAC: Final = b"\x33\x33" + _ALL_NODES[-4:]
 
@@ -32,20 +44,19 @@ class Frame:
     """An Ethernet frame to send."""
 
     ether_type: int
-    # The hardware address of the receiver.
     destination_mac: bytes
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class AddressQuery:
-    """An ARP request or a neighbour solicitation, in which a neighbour asks who has an address."""
+    """An ARP request or a neighbour solicitation, with which a neighbour looks up a MAC address."""
 
-    # The IP address that is asked for.
+    # The IP address that the neighbour wants to resolve.
     target: bytes
     # The neighbour's own IP address.
     source: bytes
-    # The neighbour's hardware address.
+    # The neighbour's own MAC address.
     mac: bytes
 
 
@@ -57,14 +68,14 @@ def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | 
     if ether_type == ARP:
         source = payload[14:18]
         target = payload[24:28]
-        # A request for the sender's own address is an announcement.
-        asks = len(payload) >= 28 and payload.startswith(_ARP_REQUEST) and source != target
-        return AddressQuery(target, source, payload[8:14]) if asks else None
+        # A request for the sender's own address is a gratuitous ARP, which expects no reply.
+        is_query = len(payload) >= 28 and payload.startswith(_ARP_REQUEST) and source != target
+        return AddressQuery(target, source, payload[8:14]) if is_query else None
     length = int.from_bytes(payload[4:6])
     message = payload[40 : 40 + length]
     if (
         len(message) < max(length, 24)
-        # A hop limit of 255 proves that no router has forwarded it.
+        # A hop limit of 255 proves that no router has forwarded the packet.
         or (payload[6], payload[7], message[0], message[1]) != (ICMPV6, 255, SOLICITATION, 0)
         or length % 8
         or _checksum(payload[8:40], message)
@@ -73,15 +84,15 @@ def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | 
     return AddressQuery(message[8:24], payload[8:24], mac)
 
 
-def reply_frame(question: AddressQuery, mac: bytes) -> Frame:
-    """Returns the frame that tells the asking neighbour that the address is at `mac`."""
-    if len(question.target) == 4:
-        return Frame(ARP, question.mac, _ARP_REPLY + mac + question.target + question.mac + question.source)
-    if not any(question.source):
-        # Duplicate address detection: the neighbour has no address yet.
-        return announcement_frame(question.target, mac)
+def reply_frame(query: AddressQuery, mac: bytes) -> Frame:
+    """Returns the reply to a query, which states that the queried address is at `mac`."""
+    if len(query.target) == 4:
+        return Frame(ARP, query.mac, _ARP_REPLY + mac + query.target + query.mac + query.source)
+    if not any(query.source):
+        # Duplicate address detection: the neighbour has no address yet, so the reply is multicast.
+        return announcement_frame(query.target, mac)
     flags = _SOLICITED | _OVERRIDE
-    return Frame(IPV6, question.mac, _neighbour_advertisement(question.target, mac, question.source, flags))
+    return Frame(IPV6, query.mac, _neighbour_advertisement(query.target, mac, query.source, flags))
 
 
 def announcement_frame(address: bytes, mac: bytes) -> Frame:
@@ -95,7 +106,7 @@ def announcement_frame(address: bytes, mac: bytes) -> Frame:
 
 
 def probe_frame(address: bytes, mac: bytes) -> Frame:
-    """Returns the frame that asks whether any neighbour has the address, and changes nobody's cache.
+    """Returns the frame that asks whether any neighbour has the address, without changing their caches.
 
     It is an ARP probe, or the neighbour solicitation of duplicate address detection.
     """
@@ -115,22 +126,25 @@ def address_in_reply(ether_type: int, payload: bytes) -> bytes | None:
 
 
 def solicited_node_group(address: bytes) -> bytes:
-    """The multicast group in which neighbours ask for an IPv6 address."""
+    """Returns the multicast group to which neighbours send their solicitations for an IPv6 address."""
     return b"\xff\x02" + bytes(9) + b"\x01\xff" + address[-3:]
 
 
-def _neighbour_advertisement(target: bytes, mac: bytes, to: bytes, flags: int) -> bytes:
-    # Option 2, of one unit of 8 bytes, is the target's hardware address.
+def _neighbour_advertisement(target: bytes, mac: bytes, destination: bytes, flags: int) -> bytes:
+    # Option 2 is the target's MAC address. Its length is 1, in units of 8 bytes.
     message = bytearray(struct.pack("!B3xB3x16sBB6s", NEIGHBOUR_ADVERTISEMENT, flags, target, 2, 1, mac))
-    return _icmpv6_packet(target, to, message)
+    return _icmpv6_packet(target, destination, message)
 
 
-def _icmpv6_packet(source: bytes, to: bytes, message: bytearray) -> bytes:
-    """Fills in the message's checksum, and puts an IPv6 header before it."""
-    message[2:4] = _checksum(source + to, bytes(message)).to_bytes(2)
-    return struct.pack("!IHBB", 6 << 28, len(message), ICMPV6, 255) + source + to + message
+def _icmpv6_packet(source: bytes, destination: bytes, message: bytearray) -> bytes:
+    """Fills in the message's checksum, and returns the message with an IPv6 header before it."""
+    message[2:4] = _checksum(source + destination, bytes(message)).to_bytes(2)
+    return struct.pack("!IHBB", 6 << 28, len(message), ICMPV6, 255) + source + destination + message
 
 
 def _checksum(addresses: bytes, message: bytes) -> int:
-    """Returns the checksum of an ICMPv6 message of even length, or 0 if it already holds the right one."""
+    """Returns the checksum of an ICMPv6 message of even length, or 0 if the message has a valid checksum.
+
+    `addresses` is the packet's source address followed by its destination address.
+    """
     return checksum(addresses + struct.pack("!II", len(message), ICMPV6) + message)

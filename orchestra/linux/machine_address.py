@@ -1,8 +1,9 @@
-"""Puts a virtual IP on one of this machine's interfaces, and tells the neighbours that it has moved here.
+"""Adds a virtual IP to one of this machine's interfaces, and announces to the neighbours that it is here.
 
-A master uses it for `--virtual-ip` (see `orchestra/master/virtual_ip.py`). Unlike the address of a
-LoadBalancer Service, this one is a real address of the machine, so the kernel answers ARP and NDP for it. It
-has a short lifetime: the kernel removes it by itself if the master is killed or frozen.
+The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. They elect
+its holder in `orchestra/master/virtual_ip.py`, which calls this module. Unlike the address of a LoadBalancer
+Service, it is a real address of the machine, so the kernel answers ARP and NDP for it. The address has a
+short lifetime, so the kernel removes it if the master is killed or frozen and stops renewing it.
 """
 
 import asyncio
@@ -19,29 +20,31 @@ from orchestra.linux.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN, atta
 
 # The bits of CAP_NET_ADMIN and CAP_NET_RAW. Source: linux/capability.h.
 _NEEDED_CAPABILITIES: Final = 1 << 12 | 1 << 13
-_PROBES: Final = 3
+# How many probes look for another owner of the address, and how long each waits for replies.
+_PROBE_COUNT: Final = 3
 _PROBE_SECONDS: Final = 0.2
-# The most frames that are read after one probe, and how much of each.
-_ANSWERS_MAX: Final = 256
-_ANSWER_BYTES: Final = 64
-# By EtherType, the offset and the value of two bytes that mark an answer: ARP's operation, or ICMPv6's type
-# and code. The kernel drops all other frames, so that a busy link does not fill the socket.
-_ANSWER_MARKS: Final = {
+# The maximum number of frames that are read after one probe, and the number of bytes read of each.
+_REPLIES_MAX: Final = 256
+_REPLY_BYTES: Final = 64
+# For each EtherType, the offset and the value of the two bytes that identify a reply: ARP's operation, or
+# ICMPv6's type and code. A socket filter drops all other frames, so that a busy link cannot fill the socket.
+_REPLY_SIGNATURES: Final = {
     arp_ndp.ARP: (6, 2),
     arp_ndp.IPV6: (40, arp_ndp.NEIGHBOUR_ADVERTISEMENT << 8),
 }
 
 
 class LocalVirtualIp:
-    """One virtual IP on this machine. No method blocks on the network, and all raise OSError."""
+    """Manages one virtual IP on this machine. No method blocks on the network, and all can raise OSError."""
 
     def __init__(self, ip: Ip) -> None:
         self.ip = ip
 
     def prepare(self) -> None:
-        """Removes what a killed master has left of the address.
+        """Checks that this process can manage the address, and removes it if a killed master left it behind.
 
-        Raises: OrchestraError if this process may not change addresses, or the machine has this one already.
+        Raises: OrchestraError if this process lacks the capabilities, or if the address is one of the
+        machine's ordinary addresses or a broadcast address.
         """
         status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
         if int(status["CapEff"], 16) & _NEEDED_CAPABILITIES != _NEEDED_CAPABILITIES:
@@ -55,7 +58,10 @@ class LocalVirtualIp:
             )
 
     def find_link(self) -> Link | None:
-        """Returns the Ethernet interface in whose network the address lies, while the machine lacks it."""
+        """Returns the running Ethernet interface whose subnet contains the address.
+
+        Returns None if there is no such interface, or if the address is already assigned to this machine.
+        """
         with Rtnetlink() as kernel:
             hop = kernel.next_hop(self.ip)
             if hop is None or hop.kind != rtnetlink.UNICAST or not hop.is_direct:
@@ -66,22 +72,22 @@ class LocalVirtualIp:
     async def find_other_owner(self, link: Link) -> str:
         """Probes the link. Returns the MAC address of another machine that has the address, or ""."""
         frame = arp_ndp.probe_frame(self.ip.packed, link.mac)
-        offset, mark = _ANSWER_MARKS[frame.ether_type]
+        offset, signature = _REPLY_SIGNATURES[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
-            steps = [
+            only_replies = [
                 (LOAD_HALF, 0, 0, offset),
-                (JUMP_IF_EQUAL, 0, 1, mark),
-                (RETURN, 0, 0, _ANSWER_BYTES),
+                (JUMP_IF_EQUAL, 0, 1, signature),
+                (RETURN, 0, 0, _REPLY_BYTES),
                 (RETURN, 0, 0, 0),
             ]
-            attach_filter(prober, steps)
+            attach_filter(prober, only_replies)
             prober.bind((link.name, frame.ether_type))
-            for _ in range(_PROBES):
+            for _ in range(_PROBE_COUNT):
                 prober.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.destination_mac))
                 await asyncio.sleep(_PROBE_SECONDS)
                 with contextlib.suppress(BlockingIOError):
-                    for _ in range(_ANSWERS_MAX):
-                        payload, (*_, mac) = prober.recvfrom(_ANSWER_BYTES)
+                    for _ in range(_REPLIES_MAX):
+                        payload, (*_, mac) = prober.recvfrom(_REPLY_BYTES)
                         if arp_ndp.address_in_reply(frame.ether_type, payload) == self.ip.packed:
                             return str(mac.hex(":"))
         return ""
@@ -99,6 +105,6 @@ class LocalVirtualIp:
             sender.sendto(frame.payload, (link.name, frame.ether_type, 0, 0, frame.destination_mac))
 
     def remove(self) -> None:
-        """Takes the address off the machine, if `assign` has put it there."""
+        """Removes the address from the machine, but only if `assign` has added it."""
         with Rtnetlink() as kernel:
             kernel.delete_virtual_ip(self.ip)

@@ -1,4 +1,6 @@
-"""Lets the kernel drop the packets that a socket does not want, so that they wake nobody.
+"""Attaches classic BPF filters to sockets, so that the kernel drops unwanted packets without a wake-up.
+
+The raw, packet and netlink sockets of agents and masters use such filters.
 
 Source: the kernel's Documentation/networking/filter.rst.
 """
@@ -9,21 +11,23 @@ from array import array
 from collections.abc import Sequence
 from typing import Final
 
-# One instruction of classic BPF: (operation, jump if true, jump if false, value).
+# One instruction: (opcode, instructions to skip if true, instructions to skip if false, operand k).
 Instruction = tuple[int, int, int, int]
-LOAD_BYTE = 0x30
-LOAD_HALF = 0x28
-JUMP_IF_EQUAL = 0x15
-RETURN = 0x06
-# The first two set the offset from which the third one counts.
-SET_PAYLOAD_OFFSET = 0x01
-FIND_IPV4_PAYLOAD = 0xB1
-LOAD_PAYLOAD_HALF = 0x48
+# Opcodes, each with its assembler form. A load puts its value into the accumulator, in network byte order.
+LOAD_BYTE = 0x30  # ldb [k]
+LOAD_HALF = 0x28  # ldh [k], which loads 16 bits
+JUMP_IF_EQUAL = 0x15  # jeq #k
+RETURN = 0x06  # ret #k, which accepts the first k bytes of the packet, or drops the packet if k is 0
+# The next two set the index register x to the offset of the IP payload, for LOAD_PAYLOAD_HALF.
+SET_PAYLOAD_OFFSET = 0x01  # ldx #k
+FIND_IPV4_PAYLOAD = 0xB1  # ldxb 4*([k]&0xf), which is the length of the IPv4 header at offset k
+LOAD_PAYLOAD_HALF = 0x48  # ldh [x + k]
 _SO_ATTACH_FILTER: Final = 26
 
 
-def attach_filter(made: socket.socket, steps: Sequence[Instruction]) -> None:
+def attach_filter(sock: socket.socket, instructions: Sequence[Instruction]) -> None:
     """Replaces a socket's filter."""
-    program = array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
-    pointer = struct.pack("HP", len(steps), program.buffer_info()[0])
-    made.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, pointer)
+    program = array("B", b"".join(struct.pack("HBBI", *each) for each in instructions))
+    # struct sock_fprog: the number of instructions, and a pointer to them.
+    sock_fprog = struct.pack("HP", len(instructions), program.buffer_info()[0])
+    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, sock_fprog)

@@ -386,7 +386,7 @@ async def test_a_new_node_port_is_checked_at_once(node):
         spec = {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}
         catalog.set_service(core.Service(metadata={"name": "web"}, spec=spec))
         event = await asyncio.wait_for(events.get(), SECONDS)
-    assert event.message.startswith("port 30080 of node n1 leads to the service")
+    assert event.message.startswith("port 30080 of node n1 forwards to the service")
     running.cancel()
     await asyncio.wait([running])
 

@@ -1,7 +1,10 @@
-"""Allocates the addresses of a node's pods from the node's range. Pure.
+"""IP address management: allocates the addresses of a node's pods from the node's pod CIDRs.
 
-A pod gets a number, which is its offset in the range of each IP family. Nothing is written to disk here, so
-no address can leak: each pod keeps its addresses in its checkpoint and its status.
+Each pod gets a pod number, which is the offset of its address in the node's CIDR, and is the same in both IP
+families. A pod's primary address is its address in the cluster's first IP family.
+
+The pool is kept only in memory, so no address can leak. Each pod's addresses are stored with the pod, in the
+agent's checkpoint and in the pod's status, and `pods/sandboxes` reserves them again after the agent restarts.
 """
 
 from collections.abc import Collection, Sequence
@@ -12,9 +15,9 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network.addressing.layout import NetworkLayout
 
-# The address of a pod that has ended stays unused for this time, in which the other nodes learn of the end.
-# Until then their network policies would take a new pod for the old one.
-_REST_S: Final = 2.0
+# A freed address is not reused for this long, which gives other nodes time to learn that its pod has ended.
+# Until then, their NetworkPolicy rules would mistake a new pod for the old pod.
+_REUSE_DELAY_SECONDS: Final = 2.0
 
 
 class NoFreeAddress(OrchestraError):
@@ -27,24 +30,28 @@ def addresses_of(layout: NetworkLayout, number: int) -> tuple[str, ...]:
 
 
 def pod_number_of(layout: NetworkLayout, address: str) -> int:
-    """Returns the pod number of a primary address, or 0 if it is none of this node's pod addresses."""
+    """Returns the pod number of a primary address, or 0 if the address is not a pod address of this node."""
     number = int(ip_address(address)) - int(layout.families[0].node_cidr.network_address)
     return number if number in layout.pod_numbers else 0
 
 
 class AddressPool:
-    """Records which pod has which primary address, and hands out the free ones."""
+    """Records which pod has which primary address, and allocates free addresses."""
 
     def __init__(self) -> None:
-        # Each pod's primary address, as an integer.
+        # Each pod's primary address, as an integer, by the pod's UID.
         self._by_uid: dict[str, int] = {}
-        self._last = 0
-        # When each primary address, as an integer, was last freed.
-        self._freed: dict[int, float] = {}
+        # The pod number that was allocated last; 0 before the first allocation.
+        self._last_number = 0
+        # When each primary address, as an integer, was last freed, in seconds of the caller's clock.
+        self._freed_at: dict[int, float] = {}
 
     def reserve(self, uid: str, addresses: Sequence[str]) -> None:
-        """Keeps the addresses that a pod had under an earlier agent, unless another pod has them."""
-        if addresses and (address := int(ip_address(addresses[0]))) not in self._by_uid.values():
+        """Reserves the addresses that a pod had before the agent restarted, unless another pod has them."""
+        if not addresses:
+            return
+        address = int(ip_address(addresses[0]))
+        if address not in self._by_uid.values():
             self._by_uid.setdefault(uid, address)
 
     def allocate(self, uid: str, layout: NetworkLayout) -> tuple[str, ...]:
@@ -61,15 +68,15 @@ class AddressPool:
                 raise NoFreeAddress(
                     f"every address of the node's range {layout.families[0].node_cidr} is in use"
                 )
-            # The address that has been free longest goes first: clients and other nodes may still know that
-            # of a pod that has just ended. A new agent does not know the times, and goes on in turn.
-            if not self._last:
-                used = (each - base for each in self._by_uid.values())
-                self._last = max((each for each in used if each in numbers), default=0)
-            last = self._last
-            number = self._last = min(
-                free, key=lambda each: (self._freed.get(base + each, -inf), each <= last)
-            )
+            # Prefer the address that has been free longest, because clients and other nodes may still use
+            # the address of a pod that has just ended. Addresses without a known time, which are all of them
+            # after a restart, are allocated round-robin, beginning after the highest number in use.
+            if not self._last_number:
+                used = (address - base for address in self._by_uid.values())
+                self._last_number = max((each for each in used if each in numbers), default=0)
+            last = self._last_number
+            number = min(free, key=lambda each: (self._freed_at.get(base + each, -inf), each <= last))
+            self._last_number = number
         self._by_uid[uid] = base + number
         return addresses_of(layout, number)
 
@@ -82,12 +89,12 @@ class AddressPool:
     def release(self, uid: str, now: float) -> None:
         """Frees the addresses of a pod that has ended. `now` is in seconds."""
         if address := self._by_uid.pop(uid, 0):
-            self._freed[address] = now
+            self._freed_at[address] = now
 
     def reusable_at(self, address: str) -> float:
-        """Returns the time from which a new pod may use a primary address."""
-        return self._freed.get(int(ip_address(address)), -inf) + _REST_S
+        """Returns the time from which a new pod may use a primary address, on the clock of `release`."""
+        return self._freed_at.get(int(ip_address(address)), -inf) + _REUSE_DELAY_SECONDS
 
     def keep_only(self, uids: Collection[str]) -> None:
-        """Frees what was reserved for pods that are not on the node any more."""
+        """Frees the addresses of all pods except those with these UIDs."""
         self._by_uid = {uid: address for uid, address in self._by_uid.items() if uid in uids}

@@ -1,4 +1,16 @@
-"""The names and address ranges of one node's pod network. Pure."""
+"""The layout of one node's pod network: its address ranges, and the names of its devices and tables.
+
+`topology.py` builds the `NetworkLayout`. The code that writes devices, routes and nftables rules derives
+everything from it. Several nodes can share one kernel, for example in the local cluster that `orchestra up`
+starts, so each name contains an id of its node.
+
+In each IP family, the node's pod CIDR is used as follows:
+
+- offset 0: `firewall_test_address`;
+- offset 1: the gateway, which is the node itself;
+- from offset 2 on: pods. A pod's offset is called its pod number;
+- the last address: the source address of the node's ingress proxy.
+"""
 
 import zlib
 from functools import cached_property, lru_cache
@@ -10,17 +22,17 @@ from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.network.proxy_source import proxy_address
 
-# The prefixes of device names, which are the same for all agents.
+# The prefixes of device names. The node's id follows them.
 GATEWAY_DEVICE_PREFIX = "orchg"
 POD_DEVICE_PREFIX = "orchp"
 TUNNEL_DEVICE_PREFIX = "orchv"
-# The prefix of the names of their chains in iptables.
+# The prefix of the names of the chains that agents add to iptables.
 IPTABLES_CHAIN_PREFIX: Final = "ORCHESTRA-"
 DNS_PORT: Final = 53
 VXLAN_PORT: Final = 4789
 # How long the kernel tracks a TCP connection that only one peer has closed. This is kube-proxy's default.
 CLOSE_WAIT_SECONDS: Final = 3600
-# The most pods that one node gives addresses to, however large its range is.
+# The maximum number of pod addresses on one node, however large its pod CIDR is. That many fit in a /22.
 PODS_MAX: Final = 1021
 
 
@@ -28,12 +40,12 @@ PODS_MAX: Final = 1021
 class KernelNames:
     """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 
-    # The number that identifies the node on its machine, from `SpawnerFiles.node_tag`.
+    # The node's random number, which is stored in its data directory (see `SpawnerFiles.node_tag`).
     tag: int
 
     @cached_property
     def _id(self) -> str:
-        # Seven digits are all that fit, because a device's name has at most 15 characters.
+        # A device name has at most 15 characters: 5 for the prefix, these 7, and 3 for the pod number.
         return f"{zlib.crc32(str(self.tag).encode()) >> 4:07x}"
 
     @property
@@ -43,7 +55,7 @@ class KernelNames:
 
     @property
     def policy_table_prefix(self) -> str:
-        """The prefix of the names of the node's tables for network policies."""
+        """The prefix of the names of the node's nftables tables for NetworkPolicies."""
         return f"orchestra-policies-{self._id}-"
 
     @property
@@ -58,20 +70,20 @@ class KernelNames:
 
     @property
     def pod_device_prefix(self) -> str:
-        """The prefix of the names of the devices that lead to the node's pods."""
+        """The prefix of the names of the host ends of the veth pairs of this node's pods."""
         return POD_DEVICE_PREFIX + self._id
 
     def pod_device(self, number: int) -> str:
-        """Returns the name of the device that leads to the pod with this number."""
+        """Returns the name of the host end of the veth pair of the pod with this pod number."""
         return f"{self.pod_device_prefix}{number:03x}"
 
     def iptables_chain(self, hook: str) -> str:
-        """Returns the name of the node's chain in iptables, for a chain such as FORWARD."""
+        """Returns the name of the node's iptables chain for a built-in chain, such as FORWARD."""
         return f"{IPTABLES_CHAIN_PREFIX}{self._id}-{hook}"
 
     @property
     def route_metric(self) -> int:
-        """The metric of the node's routes, which tells them from those of other nodes."""
+        """The metric of the node's routes, which distinguishes them from those of other nodes' agents."""
         return 2048 + int(self._id, 16)
 
 
@@ -79,7 +91,7 @@ class KernelNames:
 class FamilyRanges:
     """The address ranges of one IP family."""
 
-    # This node's part of `pods`.
+    # This node's pod CIDR, which is a part of `cluster_cidr`.
     node_cidr: IpNetwork
     # The range of all pods of the cluster.
     cluster_cidr: IpNetwork
@@ -93,31 +105,37 @@ class FamilyRanges:
 
     @property
     def gateway(self) -> Ip:
-        """The node's address in its range: its pods' router and DNS server."""
+        """The node's address in its pod CIDR, which its pods use as their router and DNS server."""
         return gateway_of(self.node_cidr)
 
     @property
     def proxy_address(self) -> Ip:
-        """The node's second address in its range, from which its proxy connects to local and remote pods."""
+        """The source address from which the node's ingress proxy connects to local and remote pods."""
         return proxy_address(self.node_cidr)
 
     @property
     def firewall_test_address(self) -> Ip:
-        """An address that the rules translate to the gateway's, so that a firewall takes it for DNS."""
+        """The address to which `routing/firewall.py` sends a test packet from a pod to the node.
+
+        The rules translate it to the gateway with DNAT, so a firewall treats the packet like a DNS query.
+        """
         return self.node_cidr[0]
 
 
 @dataclass(frozen=True)
 class NetworkLayout:
-    """Everything that a node's rules depend on, apart from the Services."""
+    """Everything that a node's devices and nftables rules depend on, apart from the Services."""
 
     names: KernelNames
+    # The node's name, and its InternalIP.
     node: str
     address: Ip
-    # The IP families in which pods get addresses, the primary one first.
+    # The IP families in which pods get addresses, the primary family first. Never empty.
     families: tuple[FamilyRanges, ...]
+    # The node's label topology.kubernetes.io/zone.
     zone: str = ""
-    # The masters' pool for LoadBalancer Services, as `ClusterNetwork.load_balancer_pool` has it.
+    # The addresses that Orchestra itself assigns to LoadBalancer Services, as comma-separated CIDRs and
+    # ranges FIRST-LAST. None if the control plane is too old to send the pool (up to version 0.5.0).
     load_balancer_pool: str | None = None
 
     def family(self, version: int) -> FamilyRanges | None:
@@ -125,7 +143,7 @@ class NetworkLayout:
         return next((family for family in self.families if family.version == version), None)
 
     def in_pool(self, ip: Ip) -> bool:
-        """Whether a LoadBalancer address is the cluster's own. Any other is another controller's."""
+        """Whether a LoadBalancer address is in Orchestra's pool, rather than from another controller."""
         return in_pool(self.load_balancer_pool, ip)
 
     @property
@@ -135,24 +153,28 @@ class NetworkLayout:
 
     @property
     def loopback_nodes(self) -> IpNetwork | None:
-        """The loopback range in which `orchestra up` puts its nodes, or None if this node is not in one.
+        """The /24 on loopback in which `orchestra up` puts its nodes, or None if this node is not in one.
 
         Pods can reach these addresses, unlike the machine's 127.0.0.1.
         """
+        # Addresses in 127.0.0.0/24 belong to the machine, not to `orchestra up`.
         if self.address.version == 6 or not self.address.is_loopback or self.address.packed[1:3] == b"\0\0":
             return None
         return ip_network((self.address.packed, 24), strict=False)
 
     @property
     def loopback_ranges(self) -> list[IpNetwork]:
-        """The loopback addresses that pods route to their node: those of nodes, and that of local masters."""
+        """The loopback ranges that pods route to their node, instead of to their own loopback device.
+
+        They are `loopback_nodes` and LOCAL_API_HOST, the address of an API server on this machine's loopback.
+        """
         if self.address.version == 6 or not self.address.is_loopback:
             return []
         return [each for each in (self.loopback_nodes, ip_network(LOCAL_API_HOST)) if each is not None]
 
 
 def in_pool(pool: str | None, ip: Ip) -> bool:
-    """Whether an address is in a load balancer pool. With None, from older masters, every address is."""
+    """Whether an address is in a load balancer pool. If the pool is unknown (None), every address is."""
     if pool is None:
         return True
     return any(ip in each for each in _pool_networks(pool))
@@ -166,23 +188,25 @@ def _pool_networks(pool: str) -> list[IpNetwork]:
     return pool_networks(pool)
 
 
-def gateway_of(own: IpNetwork) -> Ip:
-    """Returns the gateway address of the node whose range is `own`."""
-    # Indexing would make the range keep its last address, which adds up with thousands of nodes.
-    return own.network_address + 1
+def gateway_of(node_cidr: IpNetwork) -> Ip:
+    """Returns the gateway address of the node that has this pod CIDR."""
+    # `node_cidr[1]` would cache the broadcast address in the network object, which costs memory with
+    # thousands of nodes.
+    return node_cidr.network_address + 1
 
 
-def vni_of(own: IpNetwork) -> int:
-    """Returns the VXLAN network identifier (VNI) at which the node with this primary range receives.
+def vni_of(primary_cidr: IpNetwork) -> int:
+    """Returns the VXLAN network identifier (VNI) of the node whose first pod CIDR is `primary_cidr`.
 
-    Each node has its own, because nodes on one machine cannot share one.
+    Each node receives at its own VNI, because two VXLAN devices on one machine cannot share a VNI.
     """
-    return zlib.crc32(own.network_address.packed) & 0xFFFFFF
+    return zlib.crc32(primary_cidr.network_address.packed) & 0xFFFFFF
 
 
 def mac_of(ip: Ip) -> bytes:
     """Returns the MAC address of the device that has this address of the pod network.
 
-    Every node can compute it, so none has to ask with ARP or NDP.
+    Every node can compute it, so no node needs ARP or NDP to resolve it.
     """
+    # The first byte marks a locally administered unicast address, and the second is "O" for Orchestra.
     return b"\x02\x4f" + zlib.crc32(ip.packed).to_bytes(4, "big")

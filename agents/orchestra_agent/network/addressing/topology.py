@@ -1,4 +1,9 @@
-"""What the masters have said about the pod network: the cluster's ranges, and those of each node. Pure."""
+"""The agent's copy of the cluster's network topology: the cluster's CIDRs, and each node's address and CIDRs.
+
+A master (a control-plane server) streams updates to the agent. In the protocol, one update is an `Order`,
+and a batch of them is an `Orders` message. Each connection to a master begins with a snapshot, which can span
+several batches. `NodeNetwork` passes all batches to `Topology.handle`. This module does no I/O.
+"""
 
 from ipaddress import ip_address, ip_network
 
@@ -7,51 +12,59 @@ from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames,
 
 
 class Topology:
-    """The ranges of the cluster and of its nodes, kept up to date from the masters' orders."""
+    """The address ranges of the cluster and of its nodes, kept up to date from a master's updates."""
 
     def __init__(self) -> None:
-        # Empty until a master has sent it, which masters of version 0.3.0 never do.
+        # The cluster's CIDRs and DNS domain. Empty until a master has sent them, which version 0.3.0 never
+        # does.
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are ready and answer probes. This is not stored, because it is soon out of date.
+        # The nodes that are ready and whose agents answer path probes (`is_awake` in the protocol). `dump`
+        # leaves this out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
-        # The orders of an initial list that is not complete yet.
-        self._listed: list[wire.Order] | None = None
+        # The updates of a snapshot that is not complete yet; None outside of a snapshot.
+        self._snapshot: list[wire.Order] | None = None
 
     def start_list(self) -> None:
-        """Expects the initial list of a new session."""
-        self._listed = []
+        """Begins a snapshot: `handle` buffers all updates until a batch with `synced` completes it."""
+        self._snapshot = []
 
-    def handle(self, orders: wire.Orders) -> bool:
-        """Applies the orders that are about the network. Returns whether routes may have to change."""
+    def handle(self, batch: wire.Orders) -> bool:
+        """Applies the updates that are about the network. Returns whether routes may have to change."""
         kinds = ("cluster_network", "node_network")
-        # The orders are copied, because a reference to a part of a message keeps all of it in memory.
-        found = [
-            wire.Order.FromString(order.SerializeToString())
-            for order in orders.orders
-            if order.object.WhichOneof("object") in kinds
+        # The updates are copied, because a reference to a part of a message keeps all of it in memory.
+        updates = [
+            wire.Order.FromString(update.SerializeToString())
+            for update in batch.orders
+            if update.object.WhichOneof("object") in kinds
         ]
-        if self._listed is not None:
-            self._listed += found
-            if not orders.synced:
+        if self._snapshot is not None:
+            self._snapshot += updates
+            if not batch.synced:
                 return False
-            found, self._listed = self._listed, None
-            if found and not orders.resumed:
+            updates = self._snapshot
+            self._snapshot = None
+            # A full snapshot replaces all nodes. A resumed one has only the changes since the last
+            # connection, and that of a master of version 0.3.0 has no network updates at all.
+            if updates and not batch.resumed:
                 self.nodes.clear()
                 self.ready_nodes.clear()
         has_changed = False
-        for order in found:
-            if order.object.HasField("cluster_network"):
-                has_changed |= not orders.resumed or self.cluster != order.object.cluster_network
-                self.cluster = order.object.cluster_network
+        for update in updates:
+            if update.object.HasField("cluster_network"):
+                has_changed |= not batch.resumed or self.cluster != update.object.cluster_network
+                self.cluster = update.object.cluster_network
                 continue
-            node = order.object.node_network
-            (self.ready_nodes.add if node.is_awake else self.ready_nodes.discard)(node.name)
+            node = update.object.node_network
             if node.is_awake:
+                self.ready_nodes.add(node.name)
+                # The flag is cleared, so that a change of readiness alone rewrites no routes and no file.
                 node.is_awake = False
-            has_changed |= order.removed or self.nodes.get(node.name) != node
-            if order.removed:
+            else:
+                self.ready_nodes.discard(node.name)
+            has_changed |= update.removed or self.nodes.get(node.name) != node
+            if update.removed:
                 self.nodes.pop(node.name, None)
             else:
                 self.nodes[node.name] = node
@@ -59,31 +72,36 @@ class Topology:
 
     def dump(self) -> bytes:
         """Encodes the topology as an Orders message, from which `handle` restores it after a restart."""
-        found = wire.Orders()
-        found.orders.add().object.cluster_network.CopyFrom(self.cluster)
+        batch = wire.Orders()
+        batch.orders.add().object.cluster_network.CopyFrom(self.cluster)
         for name in sorted(self.nodes):
-            found.orders.add().object.node_network.CopyFrom(self.nodes[name])
-        return found.SerializeToString(deterministic=True)
+            batch.orders.add().object.node_network.CopyFrom(self.nodes[name])
+        return batch.SerializeToString(deterministic=True)
 
     def node(self, name: str) -> wire.NodeNetwork:
-        """Returns what is known of a node's network, which is an empty message for a node without ranges."""
+        """Returns a node's address and CIDRs, or an empty message if no master has sent them."""
         return self.nodes.get(name) or wire.NodeNetwork()
 
     def layout(self, names: KernelNames, node: str, address: str) -> NetworkLayout:
-        """Returns the layout of a node. Raises: ValueError, with the reason, if the node can have none."""
-        told = self.node(node)
-        if not told.pod_cidrs:
-            raise ValueError(told.why_no_cidrs or "no master has given the node a range of pod addresses")
-        services = [ip_network(text, strict=False) for text in self.cluster.service_cidrs]
+        """Returns the layout of the pod network of the node with this name and address.
+
+        Raises: ValueError, with a message for users, if the node has no usable pod CIDR.
+        """
+        assigned = self.node(node)
+        if not assigned.pod_cidrs:
+            raise ValueError(assigned.why_no_cidrs or "no master has given the node a range of pod addresses")
+        service_cidrs = [ip_network(text, strict=False) for text in self.cluster.service_cidrs]
         families = []
-        for own in (ip_network(text, strict=False) for text in told.pod_cidrs):
-            pods = next((each for each in map(ip_network, self.cluster.pod_cidrs) if own[0] in each), None)
-            if pods is None or own.num_addresses < 8:
+        for text in assigned.pod_cidrs:
+            node_cidr = ip_network(text, strict=False)
+            cluster_cidrs = map(ip_network, self.cluster.pod_cidrs)
+            cluster_cidr = next((each for each in cluster_cidrs if node_cidr[0] in each), None)
+            # The node itself uses three addresses of its CIDR, and pods need some more.
+            if cluster_cidr is None or node_cidr.num_addresses < 8:
                 raise ValueError(
-                    f"the node's range {own} is too small, or no part of the cluster's --pod-cidr"
+                    f"the node's range {node_cidr} is too small, or no part of the cluster's --pod-cidr"
                 )
-            families.append(
-                FamilyRanges(own, pods, tuple(each for each in services if each.version == own.version))
-            )
+            same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
+            families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
-        return NetworkLayout(names, node, ip_address(address), tuple(families), told.zone, pool)
+        return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

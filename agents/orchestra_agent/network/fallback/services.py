@@ -171,7 +171,7 @@ class LoopbackServices:
             served = {place for place, _ in places}
             places = places + unserved
             offline = self._catalog.offline
-            direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
+            direct = routes_of(service, slices, self._node, ports=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 if not port.nodePort and reachable != route.addresses:

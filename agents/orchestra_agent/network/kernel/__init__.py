@@ -1,4 +1,5 @@
-"""Network namespaces and sockets. This package knows nothing of Services.
+"""Low-level helpers for the node agent's networking: network namespaces and sockets.
 
-Netlink is in `orchestra.linux`, because masters use it too.
+`netns.py` creates and enters namespaces, `sockets.py` opens sockets in the right namespace, and `netstat.py`
+lists the machine's listening sockets. Netlink is in `orchestra.linux`, because the control plane uses it too.
 """

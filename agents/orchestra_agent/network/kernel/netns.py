@@ -1,4 +1,12 @@
-"""Makes and enters network namespaces. A socket stays in the namespace in which it was made."""
+"""Creates and enters network namespaces, and records which namespace contains the node's pod network.
+
+An agent that runs as root keeps the pod network (the host ends of the veth pairs, the routes and the nftables
+rules) in the machine's own namespace. A rootless agent, which runs as an ordinary user, keeps it in a
+separate namespace, while the agent itself stays in the machine's. Code that touches the pod network uses
+`in_pod_network`, and so works in both cases.
+
+Namespaces are passed around as file descriptors. A socket stays in the namespace in which it was created.
+"""
 
 import fcntl
 import os
@@ -25,24 +33,25 @@ T = TypeVar("T")
 
 @dataclass
 class PodNetworkNamespace:
-    """Where the pod network is. Root's is in the machine's network, and an ordinary user's is apart."""
+    """The location of the pod network. With root, all fields keep their defaults."""
 
-    # A descriptor of the namespace if it is apart, otherwise -1.
+    # The file descriptor of a rootless agent's separate namespace, otherwise -1. Set by `rootless/setup.py`.
     fd: int = -1
-    # The addresses that are reached only from that namespace.
+    # The address ranges that can be reached only from inside that namespace, which are the pod CIDRs.
     internal_ranges: Sequence[IpNetwork] = ()
-    # If it has a tunnel to other machines, the address that slirp4netns turns into the machine's.
+    # The source address of the VXLAN tunnel inside that namespace, which slirp4netns translates to the
+    # machine's address. None if the namespace has no tunnel to other machines.
     tunnel_source: Ip | None = None
-    # Why an ordinary user's agent has none.
+    # Why a rootless agent could not get such a namespace, as a message for users.
     unavailable_reason: str = ""
 
     @property
     def is_rootless(self) -> bool:
-        """Whether the pod network is in another namespace than this process."""
+        """Whether the pod network is in a separate namespace, because the agent is not root."""
         return self.fd >= 0
 
     def is_internal_address(self, host: str) -> bool:
-        """Returns whether a host is in one of the `ranges`."""
+        """Whether `host` is an IP address that can be reached only from inside the separate namespace."""
         try:
             return any(ip_address(host) in each for each in self.internal_ranges)
         except ValueError:
@@ -53,28 +62,27 @@ pod_network: Final = PodNetworkNamespace()
 
 
 def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Calls a function in a network namespace, and waits for it. Raises: OSError."""
+    """Calls a function in a network namespace, and blocks until it returns. Raises: OSError."""
     if syscalls.is_host_root():
         with entered(namespace):
             return function(*args, **kwargs)
-    # Root of a user namespace cannot return to the machine's network, so a thread goes and ends there.
+    # A process that is root only within a user namespace may not switch back to the machine's network
+    # namespace. So a temporary thread enters the namespace, runs the function, and exits there.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.setns, namespace, syscalls.CLONE_NEWNET).result()
         return thread.submit(function, *args, **kwargs).result()
 
 
 def in_pod_network(function: Callable[P, T]) -> Callable[P, T]:
-    """Makes a function run in the namespace of the node's pod network."""
+    """Wraps a function so that it runs in the network namespace that contains the pod network."""
 
     @wraps(function)
-    def there(*args: P.args, **kwargs: P.kwargs) -> T:
-        return (
-            call_in(pod_network.fd, function, *args, **kwargs)
-            if pod_network.is_rootless
-            else function(*args, **kwargs)
-        )
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
+        if pod_network.is_rootless:
+            return call_in(pod_network.fd, function, *args, **kwargs)
+        return function(*args, **kwargs)
 
-    return there
+    return wrapper
 
 
 def pod_network_socket(family: int, kind: int, protocol: int) -> socket.socket:
@@ -83,15 +91,15 @@ def pod_network_socket(family: int, kind: int, protocol: int) -> socket.socket:
 
 
 def socket_towards(host: str, kind: int, protocol: int = 0) -> socket.socket:
-    """Makes a socket that does not block, in the namespace from which a host is reached. Raises: OSError."""
-    make = in_pod_network(socket.socket) if pod_network.is_internal_address(host) else socket.socket
-    made = make(socket.AF_INET6 if ":" in host else socket.AF_INET, kind, protocol)
-    made.setblocking(False)
-    return made
+    """Opens a non-blocking socket in the namespace from which `host` can be reached. Raises: OSError."""
+    open_socket = in_pod_network(socket.socket) if pod_network.is_internal_address(host) else socket.socket
+    sock = open_socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind, protocol)
+    sock.setblocking(False)
+    return sock
 
 
 def create() -> int:
-    """Makes an empty network namespace, and opens it. Raises: OSError."""
+    """Creates an empty network namespace, and returns its file descriptor. Raises: OSError."""
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.unshare, syscalls.CLONE_NEWNET).result()
         return thread.submit(open_current).result()
@@ -104,12 +112,12 @@ def open_current() -> int:
 
 @contextmanager
 def entered(namespace: int | None) -> Iterator[None]:
-    """Moves this thread into a network namespace for the length of a `with` block.
+    """Moves this thread into a network namespace for the duration of a `with` block.
 
-    If `namespace` is None, it makes a new one, with its loopback device up. A coroutine must not await inside
-    the block, because other tasks would then run in that namespace. Raises: OSError.
+    If `namespace` is None, a new namespace is created, with its loopback device up. A coroutine must not
+    await inside the block, because other tasks would then run in that namespace. Raises: OSError.
     """
-    home = open_current()
+    original = open_current()
     try:
         if namespace is None:
             syscalls.unshare(syscalls.CLONE_NEWNET)
@@ -121,6 +129,6 @@ def entered(namespace: int | None) -> Iterator[None]:
                     fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP))
             yield
         finally:
-            syscalls.setns(home, syscalls.CLONE_NEWNET)
+            syscalls.setns(original, syscalls.CLONE_NEWNET)
     finally:
-        os.close(home)
+        os.close(original)

@@ -1,4 +1,10 @@
-"""Lists the machine's listening sockets. Source: proc(5), /proc/net/tcp; the kernel's tcp_ipv4.c."""
+"""Lists the machine's listening sockets from /proc/net, and finds the program that listens on a port.
+
+The agent uses it to detect and report conflicts between node ports or hostPorts and other programs, and to
+find what still listens on the node's old address after that address has changed.
+
+Source: proc(5), /proc/net/tcp; the kernel's tcp_ipv4.c.
+"""
 
 import contextlib
 import ipaddress
@@ -10,7 +16,8 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 
-# File in /proc/net, protocol, and the state of a listening socket in it.
+# The file in /proc/net, its protocol, and the value of the state column for a listening socket: TCP_LISTEN
+# for TCP, and TCP_CLOSE (not connected) for UDP.
 _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("udp6", "UDP", "07"))
 
 
@@ -18,6 +25,7 @@ _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("
 class ListeningSocket:
     """A socket that accepts connections or datagrams."""
 
+    # "TCP" or "UDP".
     protocol: str
     address: str
     port: int
@@ -25,59 +33,63 @@ class ListeningSocket:
     inode: int = 0
 
     def listens_on(self, address: str) -> bool:
-        """Whether it listens on this address, or on all."""
+        """Whether the socket is bound to this address or to a wildcard address."""
         return self.address in (address, "0.0.0.0", "::")
 
 
 def parse_table(lines: Iterable[str], protocol: str, state: str) -> Iterator[ListeningSocket]:
-    """The listening sockets in a table, whose first line (the headings) is left out."""
+    """Yields the sockets in the given state from the lines of a /proc/net table, without its header line."""
     for line in lines:
-        words = line.split()
-        if len(words) > 9 and words[3] == state:
-            address, _, port = words[1].partition(":")
-            yield ListeningSocket(protocol, _address(address), int(port, 16), int(words[9]))
+        # Column 1 is the local address and port, column 3 the state, and column 9 the inode.
+        columns = line.split()
+        if len(columns) > 9 and columns[3] == state:
+            address, _, port = columns[1].partition(":")
+            yield ListeningSocket(protocol, _decode_address(address), int(port, 16), int(columns[9]))
         elif protocol == "TCP":
-            # The kernel lists the listening sockets first. A busy node has 100,000 others.
+            # The kernel lists the listening sockets first, so the rest is skipped. On a busy node that can
+            # be 100,000 connections.
             return
 
 
-def _address(text: str) -> str:
-    """Decodes an address of /proc/net, where each 32 bits are in the machine's byte order."""
-    words = [int(text[at : at + 8], 16) for at in range(0, len(text), 8)]
-    found = ipaddress.ip_address(struct.pack(f"={len(words)}I", *words))
-    mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None
-    return str(mapped or found)
+def _decode_address(text: str) -> str:
+    """Decodes a hexadecimal address of /proc/net, whose 32-bit words are in the machine's byte order."""
+    words = [int(text[start : start + 8], 16) for start in range(0, len(text), 8)]
+    ip = ipaddress.ip_address(struct.pack(f"={len(words)}I", *words))
+    mapped = ip.ipv4_mapped if isinstance(ip, ipaddress.IPv6Address) else None
+    return str(mapped or ip)
 
 
 def listening_sockets() -> set[ListeningSocket]:
     """Returns all listening sockets of this process's network namespace. The call blocks."""
-    found: set[ListeningSocket] = set()
+    sockets: set[ListeningSocket] = set()
     for name, protocol, state in _TABLES:
-        # The file is missing where the kernel has no IPv6.
+        # The IPv6 tables are missing if the kernel has no IPv6.
         with contextlib.suppress(OSError), Path(f"/proc/net/{name}").open() as table:
             next(table, "")
-            found.update(parse_table(table, protocol, state))
-    return found
+            sockets.update(parse_table(table, protocol, state))
+    return sockets
 
 
 def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:
-    """The program that listens on a port, as `nginx (process 7)`; "" if it is not found. Blocks."""
+    """Returns the program that listens on a port, such as "nginx (process 7)", or "". The call blocks."""
     inodes = {
-        f"socket:[{one.inode}]"
-        for one in listening_sockets()
-        if one.protocol == protocol and one.port == port
-        if one.listens_on(address) or address in ("0.0.0.0", "::")
+        f"socket:[{listener.inode}]"
+        for listener in listening_sockets()
+        if listener.protocol == protocol and listener.port == port
+        if listener.listens_on(address) or address in ("0.0.0.0", "::")
     }
     for pid in filter(str.isdecimal, os.listdir("/proc")):
-        # The process has ended, or belongs to another user.
+        # Reading fails if the process has exited, or belongs to another user.
         with contextlib.suppress(OSError):
-            if not inodes.isdisjoint(_open_files(pid)) and (name := program_of(int(pid))):
+            if inodes.isdisjoint(_open_files(pid)):
+                continue
+            if name := program_of(int(pid)):
                 return f"{name} (process {pid})"
     return ""
 
 
 def _open_files(pid: str) -> Iterator[str]:
     for link in Path(f"/proc/{pid}/fd").iterdir():
-        # A busy server closes connections meanwhile.
+        # The process may close a descriptor after it was listed.
         with contextlib.suppress(FileNotFoundError):
             yield os.readlink(link)

@@ -1,4 +1,8 @@
-"""Helpers that open, connect and probe sockets in the network namespace that has the address."""
+"""Socket helpers for the agent's userspace proxy and for its port reservations.
+
+`datagram_socket` and `connect` choose the network namespace by the address. That matters for a rootless
+agent, whose pods can be reached only from a separate namespace (see `netns.py`).
+"""
 
 import asyncio
 import errno
@@ -9,36 +13,45 @@ from orchestra_agent.network.kernel import netns
 
 
 def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.socket:
-    """A UDP socket that does not block, bound or connected to an IP address. Raises: OSError."""
+    """Returns a non-blocking UDP socket that is bound, or with `connect` connected, to an IP address.
+
+    Raises: OSError, also if `host` is a name.
+    """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # Raises for a name, whose look-up would block.
+    # This rejects a host name, because resolving it would block.
     socket.inet_pton(family, host)
-    made = netns.socket_towards(host, socket.SOCK_DGRAM)
+    sock = netns.socket_towards(host, socket.SOCK_DGRAM)
     try:
-        (made.connect if connect else made.bind)((host, port))
+        if connect:
+            sock.connect((host, port))
+        else:
+            sock.bind((host, port))
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock
 
 
 async def connect(protocol: Callable[[], asyncio.Protocol], host: str, port: int) -> asyncio.Transport:
-    """Connects to an endpoint from the network that has it. Raises: OSError, ValueError, OverflowError."""
+    """Opens a TCP connection from the network namespace in which `host` can be reached.
+
+    Raises: OSError, ValueError, OverflowError.
+    """
     loop = asyncio.get_running_loop()
     if not netns.pod_network.is_internal_address(host):
         return (await loop.create_connection(protocol, host, port))[0]
-    # asyncio turns off Nagle's algorithm only for a socket that names its protocol.
-    made = netns.socket_towards(host, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    # asyncio turns off Nagle's algorithm only for a socket that was created with IPPROTO_TCP.
+    sock = netns.socket_towards(host, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
-        await loop.sock_connect(made, (host, port))
+        await loop.sock_connect(sock, (host, port))
     except BaseException:
-        made.close()
+        sock.close()
         raise
-    return (await loop.create_connection(protocol, sock=made))[0]
+    return (await loop.create_connection(protocol, sock=sock))[0]
 
 
 def bind_error(host: str, port: int, protocol: str) -> int:
-    """Returns the errno that a program would get if it tried to listen there, or 0 if it could."""
+    """Returns the errno that a server would get from binding this address and port, or 0 if it is free."""
     kind = socket.SOCK_DGRAM if protocol == "UDP" else socket.SOCK_STREAM
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind) as probe:
@@ -51,7 +64,10 @@ def bind_error(host: str, port: int, protocol: str) -> int:
 
 
 def try_lock_name(name: str) -> socket.socket | None:
-    """Returns an abstract Unix socket that holds a name on this machine, or None if another one does."""
+    """Takes a lock that is shared between processes, by binding an abstract Unix socket with this name.
+
+    Returns the socket, which holds the lock until it is closed, or None if the name is already bound.
+    """
     lock = socket.socket(socket.AF_UNIX)
     try:
         lock.bind(f"\0{name}")

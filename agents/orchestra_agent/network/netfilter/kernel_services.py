@@ -270,7 +270,9 @@ class KernelServices:
             return {}
         slices = self._catalog.slices(owner)
         offline = self._catalog.offline
-        return frontends_of(service, slices, layout, offline=offline, avoided=self.unreachable_nodes)
+        return frontends_of(
+            service, slices, layout, offline=offline, unreachable_nodes=self.unreachable_nodes
+        )
 
     async def run(self) -> None:
         """Writes the tables again after a failure, and when another program has flushed or changed them.

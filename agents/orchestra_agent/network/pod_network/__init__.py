@@ -1,4 +1,5 @@
-"""Connects single pods to the node's network: their addresses, virtual Ethernet links and host ports.
+"""Connects each pod to the node's network: its addresses, its veth pair and its host ports.
 
-This is what a CNI plugin does in Kubernetes. `pods/sandboxes` calls it for each pod.
+This is what a CNI plugin does in Kubernetes. `pods/sandboxes` calls it for each pod. Start reading at
+`links.py`.
 """

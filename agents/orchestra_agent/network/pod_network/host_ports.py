@@ -1,8 +1,12 @@
-"""Reserves ports of the host for containers.
+"""Keeps track of the host's ports that this node's pods use. `pods/sandboxes/ports.py` calls it.
 
-Several agents may share a machine (`orchestra up`). A reservation is an abstract Unix socket with the port in
-its name: only one process can bind it, and it ends with the process. Ports in the kernel's ephemeral range
-are left out, because an outgoing connection could take one before the container listens.
+There are two kinds. A hostPort is a fixed port from a pod's manifest. A reservation is a free port that the
+agent chooses from `--port-range`, for a container that shares the node's network.
+
+Several agents may share a machine, as in the local cluster of `orchestra up`. So a reservation is an abstract
+Unix socket with the port in its name: only one process can bind it, and it is freed when that process exits.
+Ports in the kernel's ephemeral range are not chosen, because an outgoing connection could take such a port
+before the container listens.
 """
 
 import asyncio
@@ -24,11 +28,12 @@ class NoFreePort(OrchestraError):
 
 
 def ephemeral_range() -> tuple[int, int]:
-    """The first and last port that the kernel gives to outgoing connections."""
+    """Returns the first and last port that the kernel assigns to outgoing connections."""
     try:
         low, high = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()
         return int(low), int(high)
     except (OSError, ValueError):
+        # Linux's default.
         return 32_768, 60_999
 
 
@@ -37,117 +42,129 @@ class HostPortTaken(OrchestraError):
 
 
 class HostPortTerminating(HostPortTaken):
-    """The pod that has the hostPort is ending: see PortReservations.wait_for_unclaim()."""
+    """The pod that has the hostPort is terminating, so the caller can `wait_for_host_port_removal`."""
 
 
-# A hostPort of a manifest: (protocol, address, port).
+# A hostPort: (protocol, host address, port).
 HostPortKey: TypeAlias = tuple[str, str, int]
 ANY_ADDRESS = "0.0.0.0"
-_ANY = frozenset((ANY_ADDRESS, "::"))
+_WILDCARD_ADDRESSES = frozenset((ANY_ADDRESS, "::"))
 
 
 def conflict(left: HostPortKey, right: HostPortKey) -> bool:
-    """Whether two claims exclude each other. A port of all addresses conflicts with that of each address."""
-    return (left[0], left[2]) == (right[0], right[2]) and (
-        left[1] == right[1] or not _ANY.isdisjoint((left[1], right[1]))
-    )
+    """Whether two hostPorts exclude each other. A wildcard address conflicts with every address."""
+    left_protocol, left_address, left_port = left
+    right_protocol, right_address, right_port = right
+    if (left_protocol, left_port) != (right_protocol, right_port):
+        return False
+    return left_address == right_address or not _WILDCARD_ADDRESSES.isdisjoint((left_address, right_address))
 
 
 class PortReservations:
-    """The ports of this agent. Bound: one descriptor a port.
-
-    Claims are hostPorts of manifests; reservations are ports that the agent chooses.
-    """
+    """The hostPorts and the reserved ports of this agent. Each reserved port takes one file descriptor."""
 
     def __init__(
         self, port_range: tuple[int, int] = PORT_RANGE_DEFAULT, rng: random.Random | None = None
     ) -> None:
+        # The first and the last port that may be reserved.
         self._low, self._high = port_range
         self._rng = rng or random.Random()
-        self._held: dict[int, socket.socket] = {}
-        self._claimed: set[HostPortKey] = set()
-        self._ending: set[HostPortKey] = set()
-        self._change: asyncio.Future[None] | None = None
-        # It is called with the claims whenever they have changed.
-        self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda claims: None
+        # The Unix socket that locks each reserved port.
+        self._reserved: dict[int, socket.socket] = {}
+        self._host_ports: set[HostPortKey] = set()
+        # The hostPorts whose pods are terminating.
+        self._terminating: set[HostPortKey] = set()
+        # Completes when the next hostPort is removed. None until a caller waits for that.
+        self._next_removal: asyncio.Future[None] | None = None
+        # Called with all hostPorts whenever they have changed.
+        self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda host_ports: None
 
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
-        """Claims a hostPort. The address "" stands for all addresses.
+        """Records that a pod uses a hostPort. The address "" stands for all addresses.
 
-        With `running` the claim cannot fail, because the pod runs already and so has the port. Raises:
-        PortTaken, PortEnding.
+        `running` means that the pod already runs, and so has the port. Conflicts are then ignored.
+
+        Raises: HostPortTaken, or HostPortTerminating if all conflicting pods are terminating.
         """
         wanted = (protocol, address or ANY_ADDRESS, port)
-        taken = {claim for claim in self._claimed if conflict(wanted, claim)}
-        if not running and (port in self._held or taken):
-            is_ending = port not in self._held and taken <= self._ending
-            raise (HostPortTerminating if is_ending else HostPortTaken)(
-                "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
-            )
-        self._claimed.add(wanted)
-        self.on_host_ports_changed(self._claimed)
+        conflicting = {each for each in self._host_ports if conflict(wanted, each)}
+        if not running and (port in self._reserved or conflicting):
+            # This is the kubelet's wording.
+            message = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"
+            if port not in self._reserved and conflicting <= self._terminating:
+                raise HostPortTerminating(message)
+            raise HostPortTaken(message)
+        self._host_ports.add(wanted)
+        self.on_host_ports_changed(self._host_ports)
 
     def mark_host_port_terminating(self, address: str, port: int, protocol: str) -> None:
-        """The pod is ending: until unclaim(), another claim for its port raises PortEnding, not PortTaken."""
-        self._ending.add((protocol, address or ANY_ADDRESS, port))
+        """Records that a hostPort will soon be free, so that a conflict raises HostPortTerminating."""
+        self._terminating.add((protocol, address or ANY_ADDRESS, port))
 
     def remove_host_port(self, address: str, port: int, protocol: str) -> None:
-        """Gives a hostPort back."""
-        claim = (protocol, address or ANY_ADDRESS, port)
-        self._claimed.discard(claim)
-        self._ending.discard(claim)
-        self.on_host_ports_changed(self._claimed)
-        if self._change is not None:
-            self._change.set_result(None)
-            self._change = None
+        """Frees a hostPort."""
+        key = (protocol, address or ANY_ADDRESS, port)
+        self._host_ports.discard(key)
+        self._terminating.discard(key)
+        self.on_host_ports_changed(self._host_ports)
+        if self._next_removal is not None:
+            self._next_removal.set_result(None)
+            self._next_removal = None
 
     async def wait_for_host_port_removal(self) -> None:
-        """Waits until some hostPort is given back."""
-        if self._change is None:
-            self._change = asyncio.get_running_loop().create_future()
-        await asyncio.shield(self._change)
+        """Waits until any hostPort is freed."""
+        if self._next_removal is None:
+            self._next_removal = asyncio.get_running_loop().create_future()
+        # All waiters share the future, so one that is cancelled must not cancel it.
+        await asyncio.shield(self._next_removal)
 
     def reserve(self, address: str, protocol: str = "TCP", wanted: int = 0) -> int:
-        """A free port that no other agent here has reserved: `wanted` if possible. Raises: NoFreePort."""
-        claimed = {port for _, _, port in self._claimed}
+        """Reserves and returns a port that no program uses and no agent has reserved.
+
+        It tries `wanted` first, unless that is 0. Raises: NoFreePort.
+        """
+        host_ports = {port for _, _, port in self._host_ports}
         for port in itertools.chain([wanted] if wanted else [], self._candidates()):
-            if port not in claimed and self.try_reserve(port):
+            if port not in host_ports and self.try_reserve(port):
                 if _is_free(address, port, protocol):
                     return port
                 self.release(port)
         raise NoFreePort(f"no port between {self._low} and {self._high} is free: widen --port-range")
 
     def try_reserve(self, port: int) -> bool:
-        """Reserves a port. False if it is reserved already."""
-        if port in self._held or (lock := try_lock_name(f"orchestra-port-{port}")) is None:
+        """Reserves a port. Returns False if an agent on this machine has already reserved it."""
+        if port in self._reserved:
             return False
-        self._held[port] = lock
+        lock = try_lock_name(f"orchestra-port-{port}")
+        if lock is None:
+            return False
+        self._reserved[port] = lock
         return True
 
     def release(self, port: int) -> None:
-        """Gives a reserved port back."""
-        lock = self._held.pop(port, None)
+        """Frees a reserved port."""
+        lock = self._reserved.pop(port, None)
         if lock is not None:
             lock.close()
 
     def close(self) -> None:
-        """Gives all reserved ports back."""
-        for port in list(self._held):
+        """Frees all reserved ports."""
+        for port in list(self._reserved):
             self.release(port)
 
     def _candidates(self) -> Iterator[int]:
-        low, high = ephemeral_range()
+        ephemeral_low, ephemeral_high = ephemeral_range()
         count = self._high - self._low + 1
-        # Starts at a random port, so that one that was just given back is not used again at once.
+        # The search starts at a random port, so that a port that was just freed is not reused at once.
         first = self._rng.randrange(count)
         for index in range(count):
             port = self._low + (first + index) % count
-            if not low <= port <= high:
+            if not ephemeral_low <= port <= ephemeral_high:
                 yield port
 
 
 def _is_free(address: str, port: int, protocol: str) -> bool:
-    # A program that listens on [::] gets IPv4's connections too.
-    errors = {bind_error(host, port, protocol) for host in (address, *_ANY)}
-    # Other errors are not about the port: the machine may lack IPv6, or the address for a moment.
+    # Both wildcard addresses are checked, because a program that listens on [::] accepts IPv4 too.
+    errors = {bind_error(host, port, protocol) for host in (address, *_WILDCARD_ADDRESSES)}
+    # Other errors are not about the port: the machine may have no IPv6, or may briefly lack the address.
     return errors.isdisjoint((errno.EADDRINUSE, errno.EACCES))

@@ -1,4 +1,11 @@
-"""Gives each pod its share of the node's network: its addresses, its link to the node and its hostPorts."""
+"""Connects pods to the node's pod network, and forwards their hostPorts.
+
+A pod's link is the veth pair between its network namespace and the node. `pods/sandboxes` calls `PodLinks`
+when a pod starts and ends. `routing/node_routes.py` calls it to replace links that something has deleted.
+
+A pod number is the offset of a pod's address in the node's pod CIDR. A frontend is an address, protocol and
+port that the nftables rules forward to a target. A master is a control-plane server.
+"""
 
 import asyncio
 import os
@@ -34,36 +41,46 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 
 log = get_logger("agent.network")
 
-# Returns a descriptor of a pod's network namespace, which the caller closes. Raises: RuntimeFailure.
+# Returns a file descriptor of a pod's network namespace, which the caller closes. Raises: RuntimeFailure.
 OpenNamespace = Callable[[], Awaitable[int]]
 
-# A pod runs within this time after it was connected.
-_START_S = 0.1
-_STARTS_WAITED_MAX = 20
+# A pod's containers normally start within this time after the pod was connected.
+_POD_START_SECONDS = 0.1
+# `wait_for_starts` waits for at most this many such periods.
+_START_PERIODS_MAX = 20
 
 
 class PodLinks:
-    """The part of NodeNetwork that the pods' workers use."""
+    """The parts of the node's network that pods use. `NodeNetwork` creates this object and configures it."""
 
     def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
-        # The kernel's rules do not serve the machine if the pod network is apart, so the proxy has to.
+        # A rootless agent's nftables rules are in a separate network namespace, and do not see the machine's
+        # traffic. Only then does the userspace proxy forward hostPorts.
         self._proxy = proxy if netns.pod_network.is_rootless else None
-        self._syncs: set[asyncio.Task[object]] = set()
+        # References to running tasks, so that they are not garbage collected.
+        self._proxy_syncs: set[asyncio.Task[object]] = set()
         self._catalog = catalog or ServiceCatalog()
+        # The nftables rules for Services and hostPorts.
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
+        # Enforces NetworkPolicies.
         self.policies = PolicyGate()
         self.loopback = LoopbackExemptions(self.rules)
-        # None while new pods share the node's network.
+        # The node's address ranges and device names. None while it has no pod network, so that new pods share
+        # the node's network.
         self.layout: NetworkLayout | None = None
+        # The MTU for new pods.
         self.mtu = 1500
+        # The cluster's DNS domain.
         self.domain = DEFAULT_DOMAIN
-        # Pods are connected one at a time: the kernel serializes the work anyway, and each thread costs
-        # memory. Whoever else changes their devices holds the lock too.
+        # Held by all code that changes the devices of pods. Pods are connected one at a time, because the
+        # kernel serializes the work anyway, and each thread costs memory.
         self.device_lock = asyncio.Lock()
-        # The primary address of each pod that has a link, and what opens its network namespace, by its uid.
+        # For each pod that has a link, by UID: its primary address, and the function that opens its
+        # namespace.
         self._linked: dict[str, tuple[str, OpenNamespace]] = {}
-        self._connected_at = -_START_S
+        # The monotonic time at which connecting a pod last began or ended.
+        self._last_connect_at = -_POD_START_SECONDS
 
     @property
     def nameserver(self) -> str:
@@ -72,48 +89,53 @@ class PodLinks:
 
     @property
     def masters_service(self) -> core.Service | None:
-        """The Service `kubernetes`, which leads to the masters."""
+        """The Service `kubernetes`, whose endpoints are the masters."""
         return self._catalog.service(KUBERNETES_SERVICE)
 
     async def connect(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
-        """Gives a pod's network namespace its addresses. Raises: RuntimeFailure, OSError."""
+        """Creates a pod's link, and configures its addresses. `address` is the pod's primary address.
+
+        Raises: RuntimeFailure, OSError.
+        """
+        # An address that was just freed may be reused only after a short delay.
         if (wait_s := self.pool.reusable_at(address) - time.monotonic()) > 0:
             await asyncio.sleep(wait_s)
-        # The spawner may be busy with other pods, so the lock is not held while it answers.
+        # The container runtime may be busy with other pods, so the lock is not held during this call.
         namespace = await open_namespace()
-        self._connected_at = time.monotonic()
+        self._last_connect_at = time.monotonic()
         try:
             async with self.device_lock:
                 await self._connect(self.layout, address, namespace)
                 self.adopt(uid, address, open_namespace)
         finally:
-            self._connected_at = time.monotonic()
+            self._last_connect_at = time.monotonic()
             os.close(namespace)
 
     async def _connect(self, layout: NetworkLayout | None, address: str, namespace: int) -> None:
-        if layout is None or not (number := pod_number_of(layout, address)):
+        number = pod_number_of(layout, address) if layout is not None else 0
+        if layout is None or not number:
             raise OSError(f"the node has no range with the pod's address {address}")
         await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
 
     async def wait_for_starts(self) -> None:
-        """Waits until no pod has been connected for a moment, but for two seconds at most."""
-        for _ in range(_STARTS_WAITED_MAX):
-            if time.monotonic() >= self._connected_at + _START_S:
+        """Waits for a pause in a burst of pod starts, but for two seconds at most."""
+        for _ in range(_START_PERIODS_MAX):
+            if time.monotonic() >= self._last_connect_at + _POD_START_SECONDS:
                 return
-            await asyncio.sleep(_START_S)
+            await asyncio.sleep(_POD_START_SECONDS)
 
     def adopt(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
-        """Takes note of a pod that has its link, so that the link is mended from now on."""
+        """Records that a pod has a link, so that the link is repaired if something changes or deletes it."""
         self._linked[uid] = address, open_namespace
 
     def linked_pod_numbers(self, layout: NetworkLayout) -> list[int]:
-        """Returns the numbers of the pods that have links."""
+        """Returns the pod numbers of the pods that have links."""
         return [number for address, _ in self._linked.values() if (number := pod_number_of(layout, address))]
 
-    async def reconnect(self, layout: NetworkLayout, present: Collection[str]) -> None:
-        """Gives a new link to each pod whose device is not among these. The caller holds `device_lock`."""
+    async def reconnect(self, layout: NetworkLayout, existing_devices: Collection[str]) -> None:
+        """Creates a new link for each pod whose device is missing. The caller holds `device_lock`."""
         for uid, (address, open_namespace) in list(self._linked.items()):
-            if layout.names.pod_device(pod_number_of(layout, address)) in present:
+            if layout.names.pod_device(pod_number_of(layout, address)) in existing_devices:
                 continue
             try:
                 namespace = await open_namespace()
@@ -123,16 +145,16 @@ class PodLinks:
                     os.close(namespace)
                 log.warning("a pod's device was deleted: it has a new one", address=address)
             except (RuntimeFailure, OSError) as error:
-                # As a rule the pod has ended, and its device has gone with its namespace.
+                # Usually the pod has ended, and its device was deleted with its namespace.
                 log.debug("cannot give a pod a new device", address=address, why=error)
                 self._linked.pop(uid, None)
 
     def publish_host_ports(
         self, uid: str, addresses: Sequence[str], ports: Sequence[core.ContainerPort]
     ) -> None:
-        """Forwards hostPorts to a pod, from the next `rules.sync` on.
+        """Forwards hostPorts to a pod. The rules take effect at the next call of `self.rules.sync`.
 
-        The `containerPort` of each port must be the one on which the pod really listens.
+        The `containerPort` of each port must be the port on which the container really listens.
         """
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
         self.loopback.set_host_ports(uid, ports)
@@ -141,17 +163,18 @@ class PodLinks:
     def _proxy_host_ports(self, uid: str, address: str, ports: Sequence[core.ContainerPort]) -> None:
         if self._proxy is None:
             return
-        places = {
+        targets = {
             ProxyPort(each.hostPort, each.protocol, each.hostIP): Address(address, each.containerPort)
             for each in ports
             if each.protocol != "SCTP"
         }
-        self._proxy.set_host_ports(uid, places)
-        self._syncs.add(task := asyncio.create_task(self._proxy.sync()))
-        task.add_done_callback(self._syncs.discard)
+        self._proxy.set_host_ports(uid, targets)
+        task = asyncio.create_task(self._proxy.sync())
+        self._proxy_syncs.add(task)
+        task.add_done_callback(self._proxy_syncs.discard)
 
     def release(self, uid: str) -> None:
-        """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
+        """Frees the addresses and hostPorts of a pod that has ended. The kernel deletes the pod's link."""
         self.pool.release(uid, time.monotonic())
         self.policies.remove_pod(uid)
         self._linked.pop(uid, None)
@@ -160,43 +183,42 @@ class PodLinks:
         self._proxy_host_ports(uid, "", ())
 
     def masters_for_pods(self, masters: str) -> str:
-        """Rewrites the agent's list of masters so that a pod can use it.
+        """Rewrites the agent's comma-separated list of master addresses, so that a pod can use it.
 
-        A pod cannot reach a master on the node's loopback, so the Service `kubernetes` takes its place.
+        A pod cannot reach a master on the node's loopback or on a Unix socket, so such an address is replaced
+        by that of the Service `kubernetes`.
         """
         service = self.masters_service
-        found = []
+        rewritten = []
         for master in masters.split(","):
             host = master.rpartition(":")[0].strip("[]")
-            is_local = host in ("localhost", "unix") or (
-                (ip := parse_ip(host)) is not None and ip.is_loopback
-            )
+            ip = parse_ip(host)
+            is_local = host in ("localhost", "unix") or (ip is not None and ip.is_loopback)
             if is_local and service is not None and service.spec.ports:
                 master = host_port(service.spec.clusterIP, service.spec.ports[0].port)
-            found.append(master)
-        return ",".join(dict.fromkeys(found))
+            rewritten.append(master)
+        return ",".join(dict.fromkeys(rewritten))
 
 
 def host_port_frontends(
     layout: NetworkLayout, addresses: Sequence[str], ports: Sequence[core.ContainerPort]
 ) -> dict[NatFrontend, NatTarget]:
-    """Returns the frontends for a pod's hostPorts.
+    """Returns the frontends for the hostPorts of the pod that has these addresses.
 
-    A port without hostIP is on every address of the machine. If the node is on loopback, such a port is only
-    on the node's address.
+    A port without hostIP is on every address of the machine. But if the node's address is on loopback, where
+    several nodes can share the machine, such a port is only on the node's address.
     """
-    found = {}
+    frontends = {}
     for port in ports:
-        for own in map(ip_address, addresses):
-            default = layout.address if layout.address.is_loopback else type(own)(0)
-            ip = parse_ip(port.hostIP) if port.hostIP else default
-            # A pod must not take over the traffic to another machine.
-            if (
-                ip is not None
-                and ip.version == own.version
-                and layout.family(ip.version)
-                and is_assigned(str(ip))
-            ):
-                frontend = NatFrontend(ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
-                found[frontend] = NatTarget(Rank.NODE, (Address(str(own), port.containerPort),))
-    return found
+        for pod_ip in map(ip_address, addresses):
+            # The address 0 of either family is its wildcard address.
+            default_ip = layout.address if layout.address.is_loopback else type(pod_ip)(0)
+            host_ip = parse_ip(port.hostIP) if port.hostIP else default_ip
+            if host_ip is None or host_ip.version != pod_ip.version or not layout.family(host_ip.version):
+                continue
+            # The address must belong to this machine, so that a pod cannot take over another machine's
+            # traffic.
+            if is_assigned(str(host_ip)):
+                frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
+                frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
+    return frontends

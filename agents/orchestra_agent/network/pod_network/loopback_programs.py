@@ -1,7 +1,9 @@
-"""Keeps hostPorts away from the programs that serve the machine itself on loopback.
+"""Keeps a pod's hostPort from intercepting the traffic of a program that listens on the machine's loopback.
 
-A hostPort is on every address of the machine. The rules take a packet before any socket does, so a pod would
-get the clients of a local resolver or database that has the same port.
+A hostPort applies to every address of the machine, and the nftables rules see a packet before any socket
+does. So a pod would get the clients of a local resolver or database that has the same port number. This
+module finds such programs, and adds a frontend (an address, protocol and port) for each of them that is
+exempt from translation. `PodLinks` passes it the hostPorts.
 """
 
 import asyncio
@@ -22,51 +24,55 @@ from orchestra_agent.network.services.frontends import (
 )
 
 # The sockets are polled, because the kernel has no notification for a new listening socket.
-_LOOK_AGAIN_S: Final = 10.0
+_POLL_SECONDS: Final = 10.0
 _LOCALHOST: Final = IPv4Address("127.0.0.1")
 
 
 class LoopbackExemptions:
-    """Tells the rules to spare each loopback address at which a program listens on a hostPort's number."""
+    """Exempts each loopback address from the rules on which a program listens on the port of a hostPort."""
 
     def __init__(self, rules: KernelServices) -> None:
         self._rules = rules
-        # The protocols and numbers of the hostPorts, by the uid of their pod.
-        self._ports: dict[str, set[tuple[int, int]]] = {}
-        self._spared: dict[NatFrontend, NatTarget] = {}
-        self._changed = asyncio.Event()
+        # The hostPorts as (protocol number, port), by the UID of their pod.
+        self._host_ports: dict[str, set[tuple[int, int]]] = {}
+        self._exempt: dict[NatFrontend, NatTarget] = {}
+        self._host_ports_added = asyncio.Event()
 
     def set_host_ports(self, uid: str, ports: Iterable[core.ContainerPort]) -> None:
         """Replaces the hostPorts of a pod."""
-        self._ports.pop(uid, None)
-        if numbers := {(PROTOCOL_NUMBERS[each.protocol], each.hostPort) for each in ports}:
-            self._ports[uid] = numbers
-            self._changed.set()
+        self._host_ports.pop(uid, None)
+        if host_ports := {(PROTOCOL_NUMBERS[each.protocol], each.hostPort) for each in ports}:
+            self._host_ports[uid] = host_ports
+            self._host_ports_added.set()
 
     async def run(self) -> None:
-        """Calls `scan` regularly while pods have hostPorts, until it is cancelled."""
+        """Calls `scan` periodically while pods have hostPorts. Runs until it is cancelled."""
         while True:
-            self._changed.clear()
+            self._host_ports_added.clear()
             await self.scan()
+            timeout = _POLL_SECONDS if self._host_ports else None
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), _LOOK_AGAIN_S if self._ports else None)
+                await asyncio.wait_for(self._host_ports_added.wait(), timeout)
 
     async def scan(self) -> None:
-        """Finds the programs. They are spared from the rules' next `sync` on."""
-        sockets = await asyncio.to_thread(listening_sockets) if self._ports else ()
-        published = {port for ports in self._ports.values() for port in ports}
-        spared = {
-            each: NatTarget(Rank.EXEMPT)
-            for each in filter(None, map(_on_loopback, sockets))
-            if (each.protocol, each.port) in published
+        """Updates the exemptions from the listening sockets. They take effect when the rules next sync."""
+        sockets = await asyncio.to_thread(listening_sockets) if self._host_ports else ()
+        published = {port for ports in self._host_ports.values() for port in ports}
+        exempt = {
+            frontend: NatTarget(Rank.EXEMPT)
+            for frontend in filter(None, map(_loopback_frontend, sockets))
+            if (frontend.protocol, frontend.port) in published
         }
-        if spared != self._spared:
-            self._spared = spared
-            self._rules.set_extra_frontends("loopback", lambda layout: spared if layout.family(4) else {})
+        if exempt != self._exempt:
+            self._exempt = exempt
+            self._rules.set_extra_frontends("loopback", lambda layout: exempt if layout.family(4) else {})
 
 
-def _on_loopback(listening: ListeningSocket) -> NatFrontend | None:
-    """Returns where the machine's own clients reach a socket. IPv6's loopback never has a hostPort."""
+def _loopback_frontend(listening: ListeningSocket) -> NatFrontend | None:
+    """Returns the IPv4 loopback address and the port at which a socket can be reached, if there is one.
+
+    IPv6 needs no exemption, because hostPorts never apply to ::1.
+    """
     ip = _LOCALHOST if listening.listens_on(str(_LOCALHOST)) else parse_ip(listening.address)
     if ip is None or ip.version != 4 or not ip.is_loopback:
         return None

@@ -250,7 +250,9 @@ def _open_tunnel(
         # slirp4netns would open a socket for each source port.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
-        kernel.add_vxlan(name, mac, vni, source or layout.address, VXLAN_PORT, one_flow=source is not None)
+        kernel.add_vxlan(
+            name, mac, vni, source or layout.address, VXLAN_PORT, fixed_source_port=source is not None
+        )
         link = kernel.link(name)
         kernel.set_alias(link.ifindex, alias)
     elif found.is_whole(link, layout) and (link.mtu, link.mac) == (mtu, mac):

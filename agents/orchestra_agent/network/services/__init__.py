@@ -1,5 +1,6 @@
-"""The cluster's Services and EndpointSlices as this node knows them, and the endpoints of each port.
+"""The node's copy of the cluster's Services and EndpointSlices, and the choice of each port's endpoints.
 
-`catalog.py` is the node's one copy of them. The packages `netfilter`, `userspace_proxy`, `dns`,
-`load_balancer` and `ingress` all work from it.
+Start reading at `catalog.py`, which stores the objects. The packages `netfilter`, `userspace_proxy`, `dns`,
+`load_balancer` and `ingress` all work from that catalog. `endpoints.py` chooses endpoints as kube-proxy does,
+and `frontends.py` turns a Service into the address translations that the kernel has to make.
 """

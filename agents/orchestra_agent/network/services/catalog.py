@@ -1,4 +1,9 @@
-"""The cluster's Services and EndpointSlices, as this node knows them. Pure."""
+"""The node agent's in-memory cache of all Services and EndpointSlices.
+
+`daemon/updates.py` fills it with the objects that a master (a control-plane server) sends. The nftables
+rules, the userspace proxy, DNS and the ingress proxy subscribe to its changes. The agent also saves it to
+disk, so that Services keep working when the agent starts while no master is reachable.
+"""
 
 from collections.abc import Callable, Collection
 
@@ -7,27 +12,29 @@ from orchestra.pb import core, discovery
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, is_asleep
 from orchestra_agent.network.services.serialization import decode_services, encode_services
 
-# (namespace, name)
+# The namespace and name of a Service. EndpointSlices are identified in the same way.
 ServiceKey = tuple[str, str]
 
 
 class ServiceCatalog:
-    """The node's one copy of all Services, from which the kernel's rules, the proxy and DNS are made."""
+    """Stores Services and their EndpointSlices, and notifies subscribers of each change."""
 
     def __init__(self) -> None:
+        # The Services, by namespace and then by name.
         self._services: dict[str, dict[str, core.Service]] = {}
-        # The slices, by the key of their Service and then by their own name.
+        # The slices, by the key of their Service and then by their own name. The Service need not exist.
         self._slices: dict[ServiceKey, dict[str, discovery.EndpointSlice]] = {}
+        # The reverse index of `_slices`: from a slice's namespace and name to the key of its Service.
         self._service_of_slice: dict[ServiceKey, ServiceKey] = {}
         self._subscribers: list[Callable[[ServiceKey], object]] = []
         # True while the objects come from this node's disk and no master has confirmed them.
         self.offline = False
 
-    def subscribe(self, changed: Callable[[ServiceKey], object]) -> None:
-        """Calls `changed` for each Service there is, and after each change of a Service or its slices."""
-        self._subscribers.append(changed)
+    def subscribe(self, on_change: Callable[[ServiceKey], object]) -> None:
+        """Calls `on_change` now for each Service, and later after each change of a Service or its slices."""
+        self._subscribers.append(on_change)
         for key in self.service_keys():
-            changed(key)
+            on_change(key)
 
     def service_keys(self) -> list[ServiceKey]:
         """Returns the namespace and name of every Service."""
@@ -38,76 +45,79 @@ class ServiceCatalog:
         return self._services.get(key[0], {}).get(key[1])
 
     def services(self, namespace: str) -> Collection[core.Service]:
-        """The Services of a namespace."""
+        """Returns the Services of a namespace."""
         return self._services.get(namespace, {}).values()
 
     def slices(self, key: ServiceKey) -> Collection[discovery.EndpointSlice]:
-        """The slices of a Service."""
+        """Returns the EndpointSlices of a Service."""
         return self._slices.get(key, {}).values()
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
-        """Whether a Service's pods may sleep, whether they run now or not."""
+        """Whether a Service's workload scales to zero when idle, whether or not it has pods right now."""
+        # `wakes` checks for the annotation that marks the slices of such a Service.
         return self.service(key) is not None and wakes(self.slices(key))
 
     def is_asleep(self, key: ServiceKey) -> bool:
-        """Whether a Service wakes and has no ready endpoint on any node, so that connections are held."""
+        """Whether a Service scales to zero and has no ready endpoint, so that new connections must wait."""
         return self.service(key) is not None and is_asleep(self.slices(key))
 
     def set_service(self, service: core.Service) -> None:
-        """Adds or replaces a Service, and tells the subscribers."""
+        """Adds or replaces a Service, and notifies the subscribers."""
         meta = service.metadata
         self._services.setdefault(meta.namespace, {})[meta.name] = service
-        self._tell((meta.namespace, meta.name))
+        self._notify((meta.namespace, meta.name))
 
     def remove_service(self, namespace: str, name: str) -> None:
-        """Removes a Service, and tells the subscribers."""
+        """Removes a Service, and notifies the subscribers."""
         names = self._services.get(namespace, {})
         if names.pop(name, None) is not None:
             if not names:
                 del self._services[namespace]
-            self._tell((namespace, name))
+            self._notify((namespace, name))
 
-    def set_slice(self, found: discovery.EndpointSlice) -> None:
-        """Adds or replaces an EndpointSlice, and tells the subscribers."""
-        meta = found.metadata
-        own = (meta.namespace, meta.name)
-        key = (meta.namespace, meta.labels.get(SERVICE_NAME_LABEL, ""))
-        if self._service_of_slice.get(own, key) != key:
-            self.remove_slice(*own)
-        self._service_of_slice[own] = key
-        self._slices.setdefault(key, {})[own[1]] = found
-        self._tell(key)
+    def set_slice(self, slice_: discovery.EndpointSlice) -> None:
+        """Adds or replaces an EndpointSlice, and notifies the subscribers."""
+        meta = slice_.metadata
+        slice_key = (meta.namespace, meta.name)
+        service_key = (meta.namespace, meta.labels.get(SERVICE_NAME_LABEL, ""))
+        # A changed label moves the slice to another Service.
+        if self._service_of_slice.get(slice_key, service_key) != service_key:
+            self.remove_slice(*slice_key)
+        self._service_of_slice[slice_key] = service_key
+        self._slices.setdefault(service_key, {})[meta.name] = slice_
+        self._notify(service_key)
 
     def remove_slice(self, namespace: str, name: str) -> None:
-        """Removes an EndpointSlice, and tells the subscribers."""
+        """Removes an EndpointSlice, and notifies the subscribers."""
         key = self._service_of_slice.pop((namespace, name), None)
         if key is not None:
             del self._slices[key][name]
             if not self._slices[key]:
                 del self._slices[key]
-            self._tell(key)
+            self._notify(key)
 
     def keep_only(self, services: Collection[ServiceKey], slices: Collection[ServiceKey]) -> None:
-        """Removes all objects but these, and ends `offline`. Call it once a master has sent a full list."""
+        """Removes all other objects, and clears `offline`. Call it once a master has sent a full list."""
         was_offline, self.offline = self.offline, False
         for key in self.service_keys():
             if key not in services:
                 self.remove_service(*key)
             elif was_offline:
-                self._tell(key)
+                # The choice of endpoints depends on `offline`.
+                self._notify(key)
         for key in [key for key in self._service_of_slice if key not in slices]:
             self.remove_slice(*key)
 
     def dump(self) -> bytes:
-        """Encodes the Services and their slices, so that the next agent can `load` them."""
+        """Encodes the Services and their slices, so that the agent can `load` them after a restart."""
         keys = sorted(self.service_keys())
         slices = [slice_ for key in keys for slice_ in self.slices(key)]
         return encode_services([self._services[namespace][name] for namespace, name in keys], slices)
 
     def load(self, content: bytes) -> None:
-        """Loads what an earlier agent has stored, to serve until a master sends objects.
+        """Loads the result of `dump`, and sets `offline`. The objects are used until a master sends its own.
 
-        Raises: ValueError.
+        Raises: ValueError if the content is corrupt.
         """
         services, slices = decode_services(content)
         self.offline = True
@@ -116,6 +126,6 @@ class ServiceCatalog:
         for slice_ in slices:
             self.set_slice(slice_)
 
-    def _tell(self, key: ServiceKey) -> None:
-        for changed in self._subscribers:
-            changed(key)
+    def _notify(self, key: ServiceKey) -> None:
+        for on_change in self._subscribers:
+            on_change(key)

@@ -1,4 +1,10 @@
-"""Computes the endpoints of each port from Services and EndpointSlices. Pure.
+"""Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
+
+`endpoints_of` serves the nftables rules, the ingress proxy and the userspace proxy. The userspace proxy runs
+inside the agent, and forwards connections where nftables cannot. `routes_of` computes its configuration.
+
+A Service scales to zero if its workload is stopped when idle; the imported `wakes` tests for that. While it
+has no ready endpoint it is asleep, and the nodes hold new connections until a pod has started.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -14,55 +20,59 @@ from orchestra.pb import core, discovery
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 # kube-proxy ignores a Service with one of these labels, so that another proxy can serve it.
 _UNPROXIED_LABELS = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
+# Kubernetes' default for sessionAffinityConfig.clientIP.timeoutSeconds: three hours.
 _AFFINITY_SECONDS_DEFAULT = 10_800
-_ROUTED = ("NodePort", "LoadBalancer")
+_TYPES_WITH_NODE_PORTS = ("NodePort", "LoadBalancer")
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Address:
-    """Where an endpoint listens."""
+    """A host and a port, usually those of an endpoint."""
 
     host: str
     port: int
 
 
 class ProxyPort(NamedTuple):
-    """A port on which the proxy listens."""
+    """A port on which the userspace proxy listens."""
 
     port: int
     protocol: str = "TCP"
-    # The address to listen at; "" for the node's address.
+    # The address to listen on; "" for the node's address, as with a node port.
     host: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class ProxyRoute:
-    """One port of the proxy and its endpoints."""
+    """One port of the userspace proxy, and the endpoints to which that port forwards."""
 
     proxy_port: ProxyPort
+    # The namespace and name of the Service.
     service: tuple[str, str]
+    # The addresses of the endpoints.
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
-    # False while the port is left to a pod. The route then serves only the connections that are held.
+    # False while the proxy must not listen, because a pod in the node's network needs the port itself. The
+    # route then only forwards the connections that were held while the Service was asleep.
     listens: bool = True
 
 
 def is_served_by_other_proxy(service: core.Service) -> bool:
-    """Whether a label tells the nodes not to forward a Service's traffic. DNS still has its name."""
+    """Whether a label exempts a Service from forwarding by the nodes. DNS still resolves its name."""
     return any(label in service.metadata.labels for label in _UNPROXIED_LABELS)
 
 
 def proxied_ports(service: core.Service) -> list[core.ServicePort]:
-    """The ports that the proxy may serve: those whose protocol it speaks."""
+    """Returns the ports that the userspace proxy can serve. It supports TCP and UDP, but not SCTP."""
     if is_served_by_other_proxy(service):
         return []
     return [port for port in service.spec.ports if port.protocol in ("", "TCP", "UDP")]
 
 
 def node_ports(service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-    """The node ports of a Service that the proxy can serve."""
-    ports = proxied_ports(service) if service.spec.type in _ROUTED else []
+    """Returns the node ports that the userspace proxy can serve, each with its port in the Service's spec."""
+    ports = proxied_ports(service) if service.spec.type in _TYPES_WITH_NODE_PORTS else []
     return [(ProxyPort(port.nodePort, port.protocol or "TCP"), port) for port in ports if port.nodePort]
 
 
@@ -71,29 +81,33 @@ def routes_of(
     slices: Collection[discovery.EndpointSlice],
     node: str,
     *,
-    places: Iterable[tuple[ProxyPort, core.ServicePort]] | None = None,
+    ports: Iterable[tuple[ProxyPort, core.ServicePort]] | None = None,
     zone: str = "",
     offline: bool = False,
 ) -> list[ProxyRoute]:
-    """Returns a route for each of the places, which by default are the Service's node ports.
+    """Returns the userspace proxy's route for each of `ports`, which default to the Service's node ports.
 
-    `offline` is passed on to `endpoints_of`, which explains it.
+    `node`, `zone` and `offline` have the same meaning as for `endpoints_of`.
     """
     spec = service.spec
     key = (service.metadata.namespace, service.metadata.name)
+    if ports is None:
+        ports = node_ports(service)
     routes = []
-    for place, port in node_ports(service) if places is None else places:
-        local = (spec.internalTrafficPolicy if place.host else spec.externalTrafficPolicy) == "Local"
-        addresses = endpoints_of(port, slices, node, zone=zone, local_only=local, offline=offline)
-        if local and not addresses and wakes(slices):
-            # A pod may wake on another node than the one that holds its client.
+    for proxy_port, port in ports:
+        # A port with its own host stands in for the cluster IP. A port without a host is a node port.
+        policy = spec.internalTrafficPolicy if proxy_port.host else spec.externalTrafficPolicy
+        is_local = policy == "Local"
+        addresses = endpoints_of(port, slices, node, zone=zone, local_only=is_local, offline=offline)
+        if is_local and not addresses and wakes(slices):
+            # After scaling from zero, the pod may run on another node than the one that holds the connection.
             addresses = endpoints_of(port, slices, node, zone=zone, offline=offline)
-        routes.append(ProxyRoute(place, key, addresses, affinity_seconds(service)))
+        routes.append(ProxyRoute(proxy_port, key, addresses, affinity_seconds(service)))
     return routes
 
 
 def affinity_seconds(service: core.Service) -> int:
-    """How long a client stays with its endpoint; 0 without session affinity."""
+    """Returns how long a client stays with its endpoint, or 0 without session affinity."""
     if service.spec.sessionAffinity != "ClientIP":
         return 0
     return service.spec.sessionAffinityConfig.clientIP.timeoutSeconds or _AFFINITY_SECONDS_DEFAULT
@@ -110,36 +124,40 @@ def endpoints_of(
 ) -> frozenset[Address]:
     """Returns the endpoints to which a node sends new connections to a port of a Service.
 
-    These are the ready ones. If there are none, they are the terminating ones that still serve, as with
-    kube-proxy. The controller has already applied `publishNotReadyAddresses` to the conditions.
+    These are the ready endpoints. If there are none, they are the terminating endpoints that still serve.
+    The EndpointSlice controller has already applied `publishNotReadyAddresses` to the conditions.
 
-    `local_only` says that the traffic policy is Local. `offline` says that the objects come from this node's
-    disk, so that readiness may have changed. A port without any ready endpoint then gets the unready ones.
+    `node` and `zone` are this node's name and zone. `local_only` means that the traffic policy is Local.
+    `offline` means that the objects were loaded from this node's disk, so readiness may have changed since.
+    A port without any ready endpoint then uses the unready endpoints.
     """
-    wanted = (port.name, port.protocol or "TCP")
-    # A Service that wakes holds connections for its next pod, which is safer than a pod that is stopping.
+    name_and_protocol = (port.name, port.protocol or "TCP")
+    # A Service that scales to zero holds connections for its next pod, which is safer than sending them to a
+    # pod that is stopping.
     uses_terminating = not wakes(slices)
-    listed = [
-        (endpoint, each.port)
+    # Each candidate is an endpoint and its port number.
+    candidates = [
+        (endpoint, slice_port.port)
         for slice_ in slices
-        for each in slice_.ports
-        if each.port and (each.name, each.protocol or "TCP") == wanted
+        for slice_port in slice_.ports
+        if slice_port.port and (slice_port.name, slice_port.protocol or "TCP") == name_and_protocol
         for endpoint in slice_.endpoints
         if endpoint.addresses and (uses_terminating or not endpoint.conditions.terminating)
         if not local_only or endpoint.nodeName == node
     ]
-    chosen = [each for each in listed if is_ready(each[0])]
+    chosen = [each for each in candidates if is_ready(each[0])]
     if not chosen and offline:
-        chosen = [each for each in listed if not each[0].conditions.terminating]
+        chosen = [each for each in candidates if not each[0].conditions.terminating]
     if not chosen:
-        chosen = [each for each in listed if is_last_resort(each[0])]
+        # These are terminating, but still serving.
+        chosen = [each for each in candidates if is_last_resort(each[0])]
     elif not local_only:
-        chosen = _nearest(chosen, node, zone)
+        chosen = _apply_topology_hints(chosen, node, zone)
     return frozenset(Address(endpoint.addresses[0], number) for endpoint, number in chosen)
 
 
 def is_asleep(slices: Collection[discovery.EndpointSlice]) -> bool:
-    """Returns whether a Service wakes, and no node has an endpoint that takes new connections."""
+    """Returns whether the Service of these slices scales to zero, and has no ready endpoint on any node."""
     return wakes(slices) and not has_ready_endpoints(slices)
 
 
@@ -152,13 +170,20 @@ def has_ready_endpoints(slices: Iterable[discovery.EndpointSlice]) -> bool:
     )
 
 
-def _nearest(
-    listed: list[tuple[discovery.Endpoint, int]], node: str, zone: str
+def _apply_topology_hints(
+    candidates: list[tuple[discovery.Endpoint, int]], node: str, zone: str
 ) -> list[tuple[discovery.Endpoint, int]]:
-    """Follows the topology hints. They count only when every endpoint has them."""
-    for field, here in (("forNodes", node), ("forZones", zone)):
-        if all(getattr(endpoint.hints, field) for endpoint, _ in listed):
-            near = [each for each in listed if any(h.name == here for h in getattr(each[0].hints, field))]
-            if near:
-                return near
-    return listed
+    """Returns the endpoints that are hinted for this node, or else for this zone, or else all of them.
+
+    A type of hint applies only if every endpoint has a hint of that type.
+    """
+    for field, local_name in (("forNodes", node), ("forZones", zone)):
+        if all(getattr(endpoint.hints, field) for endpoint, _ in candidates):
+            hinted = [
+                (endpoint, number)
+                for endpoint, number in candidates
+                if any(hint.name == local_name for hint in getattr(endpoint.hints, field))
+            ]
+            if hinted:
+                return hinted
+    return candidates

@@ -1,6 +1,12 @@
-"""Works out where the kernel sends a new connection to each address and port of a Service. Pure.
+"""Computes where the kernel sends a new connection to each address and port of a Service.
 
-Text that users wrote reaches nftables only through this module, and only as parsed addresses and numbers.
+A frontend is an address, protocol and port that clients connect to, such as a cluster IP or a node port. Its
+target lists the endpoints behind it. `netfilter/kernel_services.py` calls `frontends_of` for each changed
+Service, and writes the result to nftables. Text that users wrote reaches nftables only through this module,
+and only as parsed addresses and numbers. This module does no I/O.
+
+A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
+is stopped when idle; the imported `wakes` tests for that.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -27,7 +33,7 @@ from orchestra_agent.network.services.endpoints import (
 
 # IANA's protocol numbers, by the names that a port's spec uses.
 PROTOCOL_NUMBERS: Final = {"": 6, "TCP": 6, "UDP": 17, "SCTP": 132}
-# The namespace and name of the Service that leads to the masters.
+# The namespace and name of the Service whose endpoints are the masters.
 KUBERNETES_SERVICE: Final = ("default", "kubernetes")
 
 
@@ -36,6 +42,7 @@ class NatFrontend(NamedTuple):
 
     # The unspecified address (0.0.0.0 or ::) stands for every address of the machine.
     ip: Ip
+    # An IANA protocol number.
     protocol: int
     port: int
     # If set, this frontend serves only clients outside of the cluster. For them it takes precedence over the
@@ -44,14 +51,16 @@ class NatFrontend(NamedTuple):
 
 
 class Rank(IntEnum):
-    """The kind of a claim to a frontend. If several claim the same frontend, the lowest rank gets it."""
+    """The reason for which a frontend exists. If several want the same frontend, the lowest rank wins."""
 
-    # A master's own address. The kernel leaves it alone, and pods may go there even if it is on loopback.
+    # A master's own address and port. It is not translated, and pods may reach it even on loopback.
     MASTER = 0
-    # What else the kernel leaves alone: a program on the machine's loopback, and the cluster IP of a Service
-    # that another proxy serves.
+    # Other frontends that must not be translated: a program on the machine's loopback, and the cluster IP of
+    # a Service that another proxy serves.
     EXEMPT = 1
+    # The node's own DNS server.
     DNS = 2
+    # A node port or a hostPort.
     NODE = 3
     CLUSTER_IP = 4
     LOAD_BALANCER = 5
@@ -65,17 +74,17 @@ class NatTarget(NamedTuple):
     endpoints: tuple[Address, ...] = ()
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
-    # The address ranges of the only clients that may connect; None admits all.
+    # The only address ranges from which clients may connect. None admits all clients, and () admits none.
     allowed_sources: tuple[IpNetwork, ...] | None = None
-    # Whether the Service's pods may sleep, so that its use is measured.
+    # Whether the Service scales to zero, so that the rules have to record when it was last used.
     scales_to_zero: bool = False
-    # Whether they sleep now, so that connections are held.
+    # Whether new connections wait until a pod has started. Implies `scales_to_zero` and no `endpoints`.
     holds_connections: bool = False
 
 
 @lru_cache(maxsize=1024)
 def parse_ip(text: str) -> Ip | None:
-    """Parses an IP address and drops its IPv6 zone. Returns None for text that is no address."""
+    """Parses an IP address, and drops its IPv6 zone (%eth0). Returns None if the text is not an address."""
     try:
         return ip_address(ip_address(text).packed)
     except ValueError:
@@ -88,88 +97,96 @@ def frontends_of(
     layout: NetworkLayout,
     *,
     offline: bool = False,
-    avoided: Collection[str] = (),
+    unreachable_nodes: Collection[str] = (),
 ) -> dict[NatFrontend, NatTarget]:
-    """Returns the frontends of one Service on one node, each with its target.
+    """Returns the frontends of one Service on the node that `layout` describes, each with its target.
 
-    `offline` is passed on to `endpoints_of`, which explains it. Endpoints on the `avoided` nodes are left out
-    where that leaves some, and takes no client away from its endpoint.
+    `offline` means that the objects were loaded from disk, so that their readiness may be out of date.
+    Endpoints on the `unreachable_nodes` are left out if other endpoints remain. That does not apply to UDP
+    or with session affinity, where it would move existing clients to other endpoints.
     """
     spec = service.spec
-    found = {}
-    is_masters = (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE
-    may_sleep = wakes(slices)
+    frontends = {}
+    is_kubernetes = (service.metadata.namespace, service.metadata.name) == KUBERNETES_SERVICE
+    scales_to_zero = wakes(slices)
 
-    def target(rank: Rank, ip: Ip, port: core.ServicePort, local_only: bool) -> NatTarget:
-        usable = [each for each in slices if each.addressType == f"IPv{ip.version}"]
-        listed = endpoints_of(
-            port, usable, layout.node, zone=layout.zone, local_only=local_only, offline=offline
+    def target(rank: Rank, ip: Ip, port: core.ServicePort, *, local_only: bool) -> NatTarget:
+        family_slices = [each for each in slices if each.addressType == f"IPv{ip.version}"]
+        chosen = endpoints_of(
+            port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        # A pod may wake on another node than the one that holds its client. Only an address that the agents
-        # announce follows it there.
+        # After scaling from zero, the pod may run on another node than the one that holds the connection, so
+        # the policy Local is relaxed. That is not needed for a LoadBalancer address that the agents announce
+        # with ARP or NDP, because such an address moves to the pod's node.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
-        if may_sleep and local_only and not listed and not is_announced:
-            return target(rank, ip, port, False)
-        endpoints = routable_endpoints(
-            listed, ip.version, on_loopback=is_masters or layout.address.is_loopback
-        )
-        if (
-            avoided
-            and PROTOCOL_NUMBERS[port.protocol] != PROTOCOL_NUMBERS["UDP"]
-            and not affinity_seconds(service)
-        ):
-            endpoints = without_endpoints_on(endpoints, usable, avoided)
-        sources = _sources(spec, ip.version) if rank is Rank.LOAD_BALANCER else None
-        holds = may_sleep and not endpoints and not has_ready_endpoints(usable)
-        return NatTarget(rank, endpoints, affinity_seconds(service), sources, may_sleep, holds)
+        if scales_to_zero and local_only and not chosen and not is_announced:
+            return target(rank, ip, port, local_only=False)
+        allow_loopback = is_kubernetes or layout.address.is_loopback
+        endpoints = routable_endpoints(chosen, ip.version, on_loopback=allow_loopback)
+        if unreachable_nodes and port.protocol != "UDP" and not affinity_seconds(service):
+            endpoints = without_endpoints_on(endpoints, family_slices, unreachable_nodes)
+        sources = _source_ranges(spec, ip.version) if rank is Rank.LOAD_BALANCER else None
+        is_asleep = scales_to_zero and not endpoints and not has_ready_endpoints(family_slices)
+        return NatTarget(rank, endpoints, affinity_seconds(service), sources, scales_to_zero, is_asleep)
 
-    for rank, ip in _addresses(service, slices, layout):
+    for rank, ip in _service_addresses(service, slices, layout):
         for port in spec.ports:
-            frontend = NatFrontend(
-                ip, PROTOCOL_NUMBERS[port.protocol], port.nodePort if rank is Rank.NODE else port.port
-            )
-            if not frontend.port or frontend in found:
+            number = port.nodePort if rank is Rank.NODE else port.port
+            frontend = NatFrontend(ip, PROTOCOL_NUMBERS[port.protocol], number)
+            if not number or frontend in frontends:
                 continue
             is_internal = rank is Rank.CLUSTER_IP
             if is_served_by_other_proxy(service):
-                # Otherwise the rule for the whole Service range would refuse the connection.
+                # Without an entry, the rule that rejects unknown cluster IPs would refuse the connection.
                 if is_internal:
-                    found[frontend] = NatTarget(Rank.EXEMPT)
+                    frontends[frontend] = NatTarget(Rank.EXEMPT)
                 continue
-            found[frontend] = target(rank, ip, port, is_internal and spec.internalTrafficPolicy == "Local")
+            is_local = is_internal and spec.internalTrafficPolicy == "Local"
+            frontends[frontend] = target(rank, ip, port, local_only=is_local)
             if not is_internal and spec.externalTrafficPolicy == "Local":
-                found[frontend._replace(from_outside=True)] = target(rank, ip, port, True)
-    for master in [each for behind in found.values() for each in behind.endpoints] if is_masters else ():
-        hosts = (master.host, "127.0.0.1") if master.host == LOCAL_API_HOST else (master.host,)
-        for host in hosts:
-            found[NatFrontend(ip_address(host), PROTOCOL_NUMBERS["TCP"], master.port)] = NatTarget(
-                Rank.MASTER
-            )
-    return found
+                frontends[frontend._replace(from_outside=True)] = target(rank, ip, port, local_only=True)
+    if is_kubernetes:
+        frontends |= _master_frontends(frontends.values())
+    return frontends
+
+
+def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarget]:
+    """Reserves the endpoints of the Service `kubernetes`, so that no other Service can take them over."""
+    frontends = {}
+    for target in targets:
+        for master in target.endpoints:
+            # A master that listens on 127.0.0.1 is listed as LOCAL_API_HOST, which pods can reach too.
+            hosts = (master.host, "127.0.0.1") if master.host == LOCAL_API_HOST else (master.host,)
+            for host in hosts:
+                frontend = NatFrontend(ip_address(host), PROTOCOL_NUMBERS["TCP"], master.port)
+                frontends[frontend] = NatTarget(Rank.MASTER)
+    return frontends
 
 
 def dns_frontends(
-    layout: NetworkLayout, ports: Mapping[int, int], service: core.Service | None
+    layout: NetworkLayout, ports: Mapping[int, int], kube_dns: core.Service | None
 ) -> dict[NatFrontend, NatTarget]:
-    """Returns the frontends that lead to the node's DNS server, whose port for each protocol is in `ports`.
+    """Returns the frontends that forward port 53 to the DNS server in this node's agent.
 
-    They are at the node's gateway, and at the cluster IP of `service`, which is kube-dns if that exists.
+    `ports` maps each protocol number to the port on which that server listens. The frontends are at the
+    node's gateway address, and at the cluster IP of the Service kube-dns, unless a user has pointed that
+    Service at other servers.
     """
     family = layout.families[0]
-    found = {}
-    clients: dict[Ip, tuple[IpNetwork, ...] | None] = {family.gateway: None}
-    if service is not None and is_served_by_nodes(service):
-        own = [ip_network(layout.address)] if layout.address.version == family.version else []
-        for ip in map(parse_ip, service.spec.clusterIPs):
+    frontends = {}
+    allowed_sources: dict[Ip, tuple[IpNetwork, ...] | None] = {family.gateway: None}
+    if kube_dns is not None and is_served_by_nodes(kube_dns):
+        this_node = [ip_network(layout.address)] if layout.address.version == family.version else []
+        for ip in map(parse_ip, kube_dns.spec.clusterIPs):
             if ip is not None and any(ip in each for each in family.service_cidrs):
-                clients[ip] = (family.cluster_cidr, *own)
-    for ip, sources in clients.items():
+                allowed_sources[ip] = (family.cluster_cidr, *this_node)
+    for ip, sources in allowed_sources.items():
         for protocol, port in ports.items():
             server = Address(str(family.gateway), port)
-            found[NatFrontend(ip, protocol, DNS_PORT)] = NatTarget(
+            frontends[NatFrontend(ip, protocol, DNS_PORT)] = NatTarget(
                 Rank.DNS, (server,), allowed_sources=sources
             )
-    return found
+    return frontends
 
 
 def kernel_serves_node_ports(
@@ -177,24 +194,29 @@ def kernel_serves_node_ports(
 ) -> bool:
     """Returns whether the kernel can serve a Service's node ports. If not, the userspace proxy does.
 
-    The kernel does not translate between IP families, resolves no names, and routes packets with loopback
-    addresses only to and from pods, and only in IPv4.
+    The kernel does not translate between IP families, and does not resolve names. It routes packets with
+    loopback addresses only to and from pods, and only in IPv4. The endpoints of a Service with a selector
+    are pods, whereas those of any other Service have to be checked.
     """
-    node = layout.address
+    node_ip = layout.address
     families = service.spec.ipFamilies
-    if layout.family(node.version) is None or (families and f"IPv{node.version}" not in families):
+    if layout.family(node_ip.version) is None or (families and f"IPv{node_ip.version}" not in families):
         return False
-    if node.is_loopback:
-        return node.version == 4 and bool(service.spec.selector)
-    hosts = (parse_ip(host) for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
-    return bool(service.spec.selector) or all(
-        ip is not None and ip.version == node.version and not ip.is_loopback for ip in hosts
-    )
+    if node_ip.is_loopback:
+        return node_ip.version == 4 and bool(service.spec.selector)
+    if service.spec.selector:
+        return True
+    ips = (parse_ip(host) for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
+    return all(ip is not None and ip.version == node_ip.version and not ip.is_loopback for ip in ips)
 
 
-def _addresses(
+def _service_addresses(
     service: core.Service, slices: Iterable[discovery.EndpointSlice], layout: NetworkLayout
 ) -> Iterator[tuple[Rank, Ip]]:
+    """Yields the addresses at which the kernel serves a Service, each with its rank.
+
+    Addresses are skipped if they would take over traffic to loopback, to pods or to another cluster IP.
+    """
     spec = service.spec
     if spec.type == "ExternalName":
         return
@@ -221,36 +243,43 @@ def _is_special(ip: Ip) -> bool:
 def without_endpoints_on(
     endpoints: tuple[Address, ...], slices: Iterable[discovery.EndpointSlice], nodes: Collection[str]
 ) -> tuple[Address, ...]:
-    """Leaves out the endpoints on some nodes, unless there are no others."""
-    far = {
+    """Returns the endpoints that are not on the given nodes, or all endpoints if none would be left."""
+    if not nodes:
+        return endpoints
+    excluded = {
         parse_ip(host)
-        for part in (slices if nodes else ())
-        for each in part.endpoints
-        if each.nodeName in nodes
-        for host in each.addresses
+        for slice_ in slices
+        for endpoint in slice_.endpoints
+        if endpoint.nodeName in nodes
+        for host in endpoint.addresses
     }
-    return tuple(each for each in endpoints if parse_ip(each.host) not in far) or endpoints
+    return tuple(each for each in endpoints if parse_ip(each.host) not in excluded) or endpoints
 
 
-def routable_endpoints(listed: Iterable[Address], version: int, *, on_loopback: bool) -> tuple[Address, ...]:
-    """Returns the endpoints that the kernel may send connections to, sorted.
+def routable_endpoints(
+    endpoints: Iterable[Address], version: int, *, on_loopback: bool
+) -> tuple[Address, ...]:
+    """Returns the endpoints of one IP version that the kernel may send connections to, sorted.
 
-    Loopback addresses count only with `on_loopback`: a hand-made EndpointSlice must not open the node's
-    127.0.0.1 to clients.
+    Loopback addresses are allowed only with `on_loopback`, because a hand-written EndpointSlice must not
+    expose the node's 127.0.0.1 to clients.
     """
-    found = {
-        Address(str(ip), each.port)
-        for each in listed
-        if (ip := parse_ip(each.host)) is not None and ip.version == version and 0 < each.port < 1 << 16
-        if not _is_special(ip) and (on_loopback or not ip.is_loopback)
-    }
-    return tuple(sorted(found))
+    routable = set()
+    for endpoint in endpoints:
+        ip = parse_ip(endpoint.host)
+        if ip is None or ip.version != version or not 0 < endpoint.port < 1 << 16:
+            continue
+        if not _is_special(ip) and (on_loopback or not ip.is_loopback):
+            routable.add(Address(str(ip), endpoint.port))
+    return tuple(sorted(routable))
 
 
-def _sources(spec: core.ServiceSpec, version: int) -> tuple[IpNetwork, ...] | None:
+def _source_ranges(spec: core.ServiceSpec, version: int) -> tuple[IpNetwork, ...] | None:
+    """Returns the loadBalancerSourceRanges of one IP version, or None if the Service has none at all."""
     if not spec.loadBalancerSourceRanges:
         return None
     ranges = (ip_network(text.strip(), strict=False) for text in spec.loadBalancerSourceRanges)
+    # Rebuilding a network from its bytes drops an IPv6 zone, which is arbitrary text.
     return tuple(
         ip_network((each.network_address.packed, each.prefixlen))
         for each in ranges

@@ -1,4 +1,9 @@
-"""Services and EndpointSlices on this node's disk, for node ports that work without a master. Pure."""
+"""The file format in which the node agent saves Services and EndpointSlices.
+
+`ServiceCatalog` uses it, so that Services work after a restart of the agent while the control plane is
+unreachable. The file is an `Orders` message of the agent's protocol: a batch of updates, each of which (an
+`Order`) carries one object.
+"""
 
 from collections.abc import Iterable
 
@@ -10,33 +15,38 @@ from orchestra.pb import core, discovery
 
 
 def encode_services(services: Iterable[core.Service], slices: Iterable[discovery.EndpointSlice]) -> bytes:
-    """Encodes the objects for the disk, without the metadata that changes often.
+    """Encodes the objects without the metadata that changes often.
 
-    That spares writes, because the file is written only when the bytes differ.
+    That avoids writes, because the file is written only when the bytes differ.
     """
-    found = wire.Orders()
+    batch = wire.Orders()
     for service in services:
-        found.orders.add().object.service.CopyFrom(service)
+        saved_service = batch.orders.add().object.service
+        saved_service.CopyFrom(service)
+        _strip_metadata(saved_service)
     for slice_ in slices:
-        found.orders.add().object.endpoint_slice.CopyFrom(slice_)
-    for order in found.orders:
-        which = order.object.WhichOneof("object")
-        metadata = getattr(order.object, which).metadata if which else None
-        if metadata is not None:
-            metadata.resourceVersion = ""
-            for name in set(metadata.annotations) - {WAKES}:
-                del metadata.annotations[name]
-            del metadata.managedFields[:]
-    return found.SerializeToString(deterministic=True)
+        saved_slice = batch.orders.add().object.endpoint_slice
+        saved_slice.CopyFrom(slice_)
+        _strip_metadata(saved_slice)
+    return batch.SerializeToString(deterministic=True)
+
+
+def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
+    metadata = obj.metadata
+    metadata.resourceVersion = ""
+    # Only the annotation that marks a Service as scaling to zero (WAKES) is kept.
+    for name in set(metadata.annotations) - {WAKES}:
+        del metadata.annotations[name]
+    del metadata.managedFields[:]
 
 
 def decode_services(content: bytes) -> tuple[list[core.Service], list[discovery.EndpointSlice]]:
-    """The objects that `encode_services` stored. Raises: ValueError."""
+    """Returns the objects that `encode_services` has encoded. Raises: ValueError if they are corrupt."""
     try:
-        orders = wire.Orders.FromString(content).orders
+        updates = wire.Orders.FromString(content).orders
     except DecodeError as error:
         raise ValueError(str(error)) from None
     return (
-        [order.object.service for order in orders if order.object.HasField("service")],
-        [order.object.endpoint_slice for order in orders if order.object.HasField("endpoint_slice")],
+        [update.object.service for update in updates if update.object.HasField("service")],
+        [update.object.endpoint_slice for update in updates if update.object.HasField("endpoint_slice")],
     )

@@ -239,7 +239,9 @@ def test_a_node_that_wakes_or_sleeps_changes_no_route_and_nothing_on_the_disk():
     [({}, ["n2"], 1), ({}, ["n1", "n2"], 2), ({"sessionAffinity": "ClientIP"}, ["n2"], 2)],
 )
 def test_endpoints_on_a_silent_node_are_avoided_if_no_client_loses_by_it(spec, avoided, count):
-    found = frontends_of(service(**spec), slices("10.244.1.2", "10.244.2.2"), LAYOUT, avoided=avoided)
+    found = frontends_of(
+        service(**spec), slices("10.244.1.2", "10.244.2.2"), LAYOUT, unreachable_nodes=avoided
+    )
     assert [each.host for each in found[WEB].endpoints] == ["10.244.1.2", "10.244.2.2"][:count]
 
 
