@@ -75,7 +75,7 @@ FAULTS = {
         ('while found=$(which nft); do mount --bind /dev/null "$found"; done', "nft is missing", "package nftables", False),
         ("mount -t tmpfs -o ro none /var/lib/orchestra-agent", "is read-only", "remount,rw", True),
         ("mkdir /etc/orchestra; touch /etc/orchestra/agent.yaml", "does not run", "service start agent", True),
-        ("echo 'name: [' >/etc/orchestra/agent.yaml", "agent.yaml is no YAML", "FLAG: VALUE", True),
+        ("echo 'name: [' >/etc/orchestra/agent.yaml", "agent.yaml is not a YAML", "FLAG: VALUE", True),
     ],
     "crowded": [
         ("mkdir '/run/my data'; mount -t tmpfs -o nr_inodes=1 none '/run/my data'", "/run/my data has no inode", "'/run/my data'", True),
