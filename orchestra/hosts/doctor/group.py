@@ -52,12 +52,8 @@ def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int,
         yield index, Finding(problem, remedy, is_fatal=True)
     for index, first in _duplicates(hosts, (host.address for host in hosts)):
         problem = f"the address {first.address} is also that of {first.name}"
-        yield (
-            index,
-            Finding(
-                problem, "list each machine once, or give it an `address` in the inventory", is_fatal=True
-            ),
-        )
+        remedy = "list each machine once, or give it an `address` in the inventory"
+        yield index, Finding(problem, remedy, is_fatal=True)
     for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
         problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
         yield index, Finding(problem, NEW_MACHINE_ID, is_fatal=False)
@@ -90,22 +86,15 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     with_address = [index for index, host in enumerate(hosts) if host.address]
     masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
     nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
-    paths = [
-        # Every host calls the API of every master.
-        *(
-            ProbePath(index, target, hosts[target].purpose.api_port)
-            for target in masters
-            for index in with_address
-        ),
-        # Masters replicate to each other.
-        *(
-            ProbePath(index, target, hosts[target].purpose.peer_port)
-            for target in masters
-            for index in masters
-        ),
-        # The VXLAN tunnel is tested in a ring, so that each node sends once and receives once.
-        *(ProbePath(nodes[position - 1], target, VXLAN_PORT) for position, target in enumerate(nodes)),
-    ]
+    paths = []
+    # Every host calls the API of every master.
+    for target in masters:
+        paths += [ProbePath(source, target, hosts[target].purpose.api_port) for source in with_address]
+    # Masters replicate to each other.
+    for target in masters:
+        paths += [ProbePath(source, target, hosts[target].purpose.peer_port) for source in masters]
+    # The VXLAN tunnel is tested in a ring, so that each node sends once and receives once.
+    paths += [ProbePath(nodes[position - 1], target, VXLAN_PORT) for position, target in enumerate(nodes)]
     return [path for path in paths if path.source != path.target]
 
 

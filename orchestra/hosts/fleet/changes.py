@@ -1,4 +1,10 @@
-"""Changes hosts that serve, one at a time: another release, other settings, a reboot."""
+"""Upgrades, reconfigures and reboots the hosts of a running cluster, one host at a time.
+
+`orchestra fleet upgrade` and `fleet reboot` use it, and so does `fleet up` for changed settings. A "fleet" is
+a set of hosts that Orchestra manages over SSH. A "release" is one build of Orchestra, which is installed on a
+host beside earlier ones. A host's "roles" are its services, "master" and "agent", and each role's "settings"
+are the flags in its configuration file.
+"""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -18,7 +24,7 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 
 
 async def bring(bundles: Bundles, remote: Remote) -> str:
-    """Installs a release on a host beside the running one, and returns its name.
+    """Copies a release to a host, without switching to it. Returns the release's name.
 
     Raises: OrchestraError.
     """
@@ -30,7 +36,7 @@ async def bring(bundles: Bundles, remote: Remote) -> str:
 
 @dataclass
 class Changes:
-    """Upgrades, reconfigures and reboots hosts, and checks each one's health before it goes on.
+    """Changes hosts one at a time, and checks each host's health before it goes on to the next.
 
     All methods raise OrchestraError.
     """
@@ -40,18 +46,22 @@ class Changes:
     settle_seconds: float
     # Whether a host is drained before its services restart. A reboot always drains it.
     drain: bool = False
-    # Whether a drain also ends pods that no controller owns.
+    # Whether a drain also evicts pods that no controller owns.
     force: bool = False
+    # Whether a host has failed its health check after a change, as opposed to being unreachable or
+    # undrainable.
     _was_unhealthy: bool = False
 
     async def upgrade(self, targets: Mapping[Remote, str]) -> None:
-        """Moves each host to its release, one at a time.
+        """Switches each host to the release that `targets` names for it, which has been copied there.
 
         If a host is not healthy with the new release, the hosts upgraded before it are rolled back too.
         """
         fleet = self.fleet
+        # Each upgraded host, with the release that it ran before.
         done = list[tuple[Remote, str]]()
         for remote in await fleet.in_turn(targets):
+            # If an earlier upgrade was interrupted, the last release known to be healthy is the fallback.
             former = remote.installed.fallback or remote.installed.release
             if await fleet.one(remote, partial(self.apply, release=targets[remote])):
                 done.append((remote, former))
@@ -63,7 +73,11 @@ class Changes:
         await fleet.each(targets, lambda each: releases.prune(each.shell))
 
     async def apply(self, remote: Remote, release: str = "", settings: Mapping[str, Settings] = {}) -> None:
-        """Restarts a host's services with another release or settings, and rolls back if it is unhealthy."""
+        """Restarts a host's services with another release or other settings, and rolls back on failure.
+
+        An empty `release` keeps the current one. `settings` has the new settings by role. If it is not empty,
+        only those roles restart.
+        """
         control = self.fleet.control
         before = remote.installed
         former = before.fallback or before.release
@@ -72,6 +86,7 @@ class Changes:
             if MASTER in before.roles:
                 await control.check_may_stop(remote.name)
             ready = await self._ready_pods(remote)
+            # The host records the release to roll back to, in case this command is interrupted.
             await remote.set_fallback(former)
             try:
                 await self._restart(remote, release, settings or before.settings)
@@ -83,9 +98,8 @@ class Changes:
                 remote.note(f"is not healthy: {error}")
                 await self._restart(remote, former, before.settings)
                 await remote.set_fallback("")
-                raise OrchestraError(
-                    f"it is back on {former}" + " and its former settings" * bool(settings)
-                ) from error
+                settings_too = " and its former settings" if settings else ""
+                raise OrchestraError(f"it is back on {former}{settings_too}") from error
             await remote.set_fallback("")
         remote.step(f"runs {release}")
 
@@ -93,9 +107,9 @@ class Changes:
         if release != remote.installed.release:
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
-        for role, own in settings.items():
-            if own != remote.installed.settings[role]:
-                await remote.configure(role, own)
+        for role, role_settings in settings.items():
+            if role_settings != remote.installed.settings[role]:
+                await remote.configure(role, role_settings)
         for role in settings:
             remote.step(f"restarting its {role} with {release}")
             await remote.restart(role)
@@ -107,8 +121,8 @@ class Changes:
     async def _check(self, remote: Remote, ready: Collection[str]) -> None:
         """Raises OrchestraError unless a changed host is healthy.
 
-        Its node must run a test pod, its services must not crash, and the pods in `ready`, which were ready
-        before the change, must be ready again or gone.
+        Its node must run a test pod, and its services must keep their process ids for `settle_seconds`. The
+        pods in `ready`, which were ready before the change, must be ready again or be deleted.
         """
         control = self.fleet.control
         remote.step("checking its health")
@@ -140,7 +154,7 @@ class Changes:
             await remote.reboot()
             for role in remote.installed.roles:
                 await control.until_in_cluster(remote.name, role)
-            # The node's status may date from before the reboot, so only a pod proves that it works.
+            # The node's Ready condition may date from before the reboot, so only a pod proves that it works.
             if AGENT in remote.installed.roles:
                 await control.try_pod(remote.name)
         await self._check(remote, ready)

@@ -1,4 +1,9 @@
-"""Examines hosts over SSH before anything is installed on them. The doctor judges what they say."""
+"""The preflight checks of `orchestra fleet up`, which examine hosts over SSH before anything is installed.
+
+This module collects each host's facts, and tests the ports between the hosts with real packets. Most of the
+evaluation is in `orchestra.hosts.doctor`, which `orchestra doctor` uses too. The results are "findings": a
+problem with its remedy. A host's "roles" are "master" (control plane) and "agent" (node).
+"""
 
 import asyncio
 import inspect
@@ -6,7 +11,7 @@ import json
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
@@ -31,7 +36,9 @@ from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
+# The free disk space that installing Orchestra needs.
 _RELEASE_BYTES: Final = 150 * MIB
+# The oldest Python that runs the program `probe.py`.
 _PROBE_PYTHON: Final = (3, 6)
 
 
@@ -48,23 +55,24 @@ class Candidate:
     installed: frozenset[str] = frozenset()
 
 
-def _flags(shell: Shell) -> dict[str, Any]:
+def _flags(shell: Shell) -> dict[str, Mapping[str, object]]:
+    """Returns the flags that the inventory sets for a host, by role."""
     return {MASTER: shell.host.master, AGENT: shell.host.agent}
 
 
 async def gather(shell: Shell) -> MachineFacts:
-    """Runs the doctor's script on a host, and returns the host's facts. Raises: OrchestraError."""
-    # This also opens the connection, so that the time for that does not blur the reading of the clock.
-    said = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
-    asked = time.time()
-    result = await shell.run(
-        FACTS_SCRIPT, said.out.rpartition("\n")[2], *MachinePurpose(flags=_flags(shell)).folders
-    )
-    return parse_facts(result.out, asked, time.time())
+    """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
+    # This command also opens the connection. Otherwise the time for that would widen the interval in which
+    # the host's clock is read.
+    echoed = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
+    ssh_connection = echoed.out.rpartition("\n")[2]
+    started_at = time.time()
+    result = await shell.run(FACTS_SCRIPT, ssh_connection, *MachinePurpose(flags=_flags(shell)).folders)
+    return parse_facts(result.out, started_at, time.time())
 
 
 async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
-    """Returns the faults of each candidate, the fatal ones first. It changes nothing on the hosts."""
+    """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts."""
     peers = [
         ExaminedHost(
             each.name,
@@ -81,38 +89,50 @@ async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
 
 
 def obstacles(peer: ExaminedHost) -> Iterator[Finding]:
-    """Yields the faults that keep Orchestra from being installed on a host."""
+    """Yields the problems that keep Orchestra from being installed on a host."""
+    # The validator returns an error message, which is empty for a valid name.
     if dns_subdomain(peer.name):
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
-        yield Finding(f'"{peer.name}" cannot be the name of a node', remedy, True)
+        yield Finding(f'"{peer.name}" cannot be the name of a node', remedy, is_fatal=True)
     facts = peer.facts
     if facts.python_version < OLDEST and not can_bring(facts.user_arch, facts.libc, facts.libc_version):
-        has = f"Python {dotted(facts.python_version)} is too old" if facts.python else "Python is missing"
+        reason = f"Python {dotted(facts.python_version)} is too old" if facts.python else "Python is missing"
         libc = f"{facts.libc} {dotted(facts.libc_version)}" if facts.libc else "an unknown C library"
-        problem = f"{has}, and none can be brought for {facts.user_arch} with {libc}"
-        yield Finding(problem, f"install Python {dotted(OLDEST)} or newer on the host", True)
+        problem = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
+        yield Finding(problem, f"install Python {dotted(OLDEST)} or newer on the host", is_fatal=True)
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or peer.purpose.installed:
         return
     if finding := unwritable_disk_finding(disk, _RELEASE_BYTES):
         yield finding
     if "noexec" in disk.options:
-        yield Finding(f"no program can run from {INSTALL_DIR}", f"mount {disk.mount} without `noexec`", True)
+        problem = f"no program can run from {INSTALL_DIR}"
+        yield Finding(problem, f"mount {disk.mount} without `noexec`", is_fatal=True)
 
 
 class _Trial:
-    """Finds blocked ports by sending real packets between the hosts, with at most three commands on each."""
+    """Finds blocked ports by sending real packets between the hosts.
+
+    It runs the program `probe.py` on each host at most three times: to listen, to dial the other hosts, and
+    to stop listening. Hosts are identified by their index in the list of candidates.
+    """
 
     def __init__(self, candidates: Sequence[Candidate], peers: Sequence[ExaminedHost]) -> None:
         self._candidates = candidates
         self._peers = peers
+        # This token and a host's index identify that host's listener.
         self._token = f"orchestra-probe-{secrets.token_hex(8)}"
+        # The ports that each host's listener has bound.
         self._listening: dict[int, list[RolePort]] = {}
+        # The sender's result for each path that was dialed: "open", "refused" or "lost".
         self._outcomes: dict[ProbePath, str] = {}
+        # The hosts whose listener has received no UDP datagram.
         self._deaf: set[int] = set()
+        # The hosts that could not be tested, each with the reason.
         self._untried: dict[int, str] = {}
 
     async def findings(self) -> list[tuple[int, Finding]]:
+        """Runs the test. Returns its findings, each with the index of its host."""
         paths = paths_to_probe(self._peers)
         try:
             await asyncio.gather(*map(self._listen, {path.target for path in paths}))
@@ -120,16 +140,15 @@ class _Trial:
             for path in paths:
                 if path.port != VXLAN_PORT or self._has_listener(path):
                     by_source[path.source].append(path)
-            await asyncio.gather(*(self._dial(at, own) for at, own in by_source.items()))
+            await asyncio.gather(*(self._dial(at, outgoing) for at, outgoing in by_source.items()))
         finally:
             await asyncio.gather(*map(self._stop, list(self._listening)))
         found = list(blocked_port_findings(self._peers, filter(self._is_blocked, paths)))
         for at, why in self._untried.items():
             purpose = self._peers[at].purpose
-            remedy = (
-                f"see that hosts reach each other at {purpose.api_port}, {purpose.peer_port} and {VXLAN_PORT}"
-            )
-            found.append((at, Finding(f"its firewall was not tried: {why}", remedy, False)))
+            ports = f"{purpose.api_port}, {purpose.peer_port} and {VXLAN_PORT}"
+            remedy = f"see that hosts reach each other at {ports}"
+            found.append((at, Finding(f"its firewall was not tried: {why}", remedy, is_fatal=False)))
         return found
 
     def _has_listener(self, path: ProbePath) -> bool:
@@ -138,47 +157,48 @@ class _Trial:
     def _is_blocked(self, path: ProbePath) -> bool:
         outcome = self._outcomes.get(path, "open")
         if path.port == VXLAN_PORT:
-            # Only the receiver knows whether a datagram came. Its answer may be late, or be dropped on a path
-            # that VXLAN does not use.
+            # Only the receiver knows whether a datagram has arrived. The sender may miss the reply if that is
+            # late, or is dropped, which would not affect VXLAN.
             return outcome != "open" and path.target in self._deaf
-        # Where nothing is known to listen, a refusal may be the kernel's own.
+        # Without a listener, a refused connection is normal and does not indicate a firewall.
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
 
     async def _listen(self, at: int) -> None:
-        # The ports of an installed role are left alone, because it may bind them at any moment.
+        # The ports of an installed role are not bound, because its own process may bind them at any moment.
         if ports := self._peers[at].purpose.ports_to_be_bound:
             # The listener is recorded before it starts, so that an interrupted run stops it too.
             self._listening[at] = []
-            bound = await self._step(at, "listen", [port[:2] for port in ports]) or ()
+            bound = await self._step(at, "listen", [(port.protocol, port.number) for port in ports]) or ()
             self._listening[at] = [port for port, is_bound in zip(ports, bound, strict=False) if is_bound]
 
     async def _dial(self, at: int, paths: Sequence[ProbePath]) -> None:
         targets = [
-            (port.protocol, self._peers[to].address, port.number, f"{self._token}-{to}")
-            for _, to, port in paths
+            (port.protocol, self._peers[target].address, port.number, f"{self._token}-{target}")
+            for _, target, port in paths
         ]
         self._outcomes.update(zip(paths, await self._step(at, "dial", targets) or (), strict=False))
 
     async def _stop(self, at: int) -> None:
-        has_heard = await self._step(at, "stop", None)
-        if has_heard is None:
+        has_received = await self._step(at, "stop", None)
+        if has_received is None:
+            # The listener has timed out and exited, or the step has failed and has recorded its own reason.
             del self._listening[at]
             self._untried.setdefault(at, "the other hosts took too long")
-        elif not has_heard:
+        elif not has_received:
             self._deaf.add(at)
 
-    async def _step(self, at: int, step: str, given: object) -> Any:
-        """Runs one step of the probe on a host, and returns its result.
+    async def _step(self, at: int, step: str, step_input: object) -> Any:
+        """Runs one step of `probe.py` on a host, and returns its result as parsed JSON.
 
-        Returns None if the host cannot run it, because one such host must not hide the faults of the others.
+        Returns None if the host cannot run it, because one such host must not hide the others' problems.
         """
         host = self._candidates[at]
-        has_own = host.facts.python_version >= _PROBE_PYTHON
-        if not (has_own or host.installed):
-            self._untried[at] = "that takes a Python on the host"
+        has_python = host.facts.python_version >= _PROBE_PYTHON
+        if not (has_python or host.installed):
+            self._untried[at] = "the test needs Python on the host"
             return None
-        python = host.facts.python if has_own else f"{CURRENT}/bin/python"
-        line = (python, "-IS", "-", step, f"{self._token}-{at}", json.dumps(given))
+        python = host.facts.python if has_python else f"{CURRENT}/bin/python"
+        line = (python, "-IS", "-", step, f"{self._token}-{at}", json.dumps(step_input))
         try:
             result = await host.shell.run('exec "$@"', *line, stdin=inspect.getsource(probe).encode())
             return json.loads(result.out.strip().rpartition("\n")[2])

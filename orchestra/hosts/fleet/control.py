@@ -1,6 +1,8 @@
-"""Queries and changes a fleet's cluster by running `orchestra` on the hosts of its masters.
+"""Queries and changes a cluster for `orchestra fleet`, by running `orchestra` on a master's host over SSH.
 
-So a fleet needs only SSH: no credentials, and no route to the API from behind a jump host.
+So the fleet commands need nothing but SSH: no cluster credentials, and no route to the API server, which may
+be behind a jump host. A "master" runs the control plane, and is a member of the cluster's Raft group. An
+"agent" runs a node. A host's master and its node have the same name.
 """
 
 import asyncio
@@ -8,7 +10,7 @@ import json
 import secrets
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
@@ -17,7 +19,7 @@ from orchestra.hosts.fleet.remote import Remote, until
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
-from orchestra.objects.kinds import name_of
+from orchestra.objects.kinds import NODE, POD, Kind, ObjectT, name_of
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
@@ -25,45 +27,47 @@ if TYPE_CHECKING:
 
 # sshd allows ten sessions on a connection, and a small master has little memory to spare.
 _COMMANDS_AT_ONCE: Final = 4
-# Within this time a new leader has heard from all running masters.
+# A newly elected leader may list running masters as unreachable, but for no longer than this.
 _ELECTION_S: Final = 15.0
 
 
 class Other(NamedTuple):
     """A machine of the cluster that the fleet's inventory does not name."""
 
+    # Its master, and its Node object. At least one of the two is set.
     member: Member | None
     node: "core.Node | None"
 
     @property
     def address(self) -> str:
-        """Where the cluster reaches it, or "" if that is unknown."""
-        own = [each.address for each in self.node.status.addresses] if self.node is not None else []
-        return (
-            own[0]
-            if own
-            else host_and_port(self.member.address)[0]
-            if self.member and self.member.address
-            else ""
-        )
+        """The machine's address as the cluster knows it, or "" if that is unknown."""
+        if self.node is not None and self.node.status.addresses:
+            return self.node.status.addresses[0].address
+        if self.member and self.member.address:
+            return host_and_port(self.member.address)[0]
+        return ""
 
 
 class Control:
-    """A client of the cluster that works over SSH. All methods raise OrchestraError."""
+    """A client of the cluster that works over SSH. All methods raise OrchestraError.
 
-    def __init__(self, remotes: Sequence[Remote], seconds: float) -> None:
+    `remotes` are the fleet's hosts, and `timeout_seconds` limits each wait.
+    """
+
+    def __init__(self, remotes: Sequence[Remote], timeout_seconds: float) -> None:
         self._remotes = remotes
-        self._seconds = seconds
+        self._seconds = timeout_seconds
+        # The host that is tried first: the one that has answered last, or the leader's.
         self._last: Remote | None = None
         self._turns = asyncio.Semaphore(_COMMANDS_AT_ONCE)
 
     def masters(self) -> list[Remote]:
-        """Returns the hosts whose master has joined: the last one that answered first, failed ones last."""
+        """Returns the hosts whose master has joined, in the order in which to try them."""
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
         return sorted(found, key=lambda each: (each is not self._last, bool(each.failure)))
 
     async def ask(self, *words: str, stdin: bytes = b"") -> str:
-        """Runs an `orchestra` command on the first host whose master runs, and returns its output."""
+        """Runs `orchestra` with these arguments on the first host whose master runs. Returns its output."""
         why = "no master's host is reachable"
         async with self._turns:
             for master in self.masters():
@@ -72,6 +76,8 @@ class Control:
                 except Unreachable as error:
                     why = f"{master.label}: {error}"
                 except CommandFailed:
+                    # If this master runs, the error is the cluster's answer, and another host would repeat
+                    # it.
                     if await master.pid(MASTER):
                         raise
                     why = f"the master of {master.label} does not run: `orchestra fleet up` starts it"
@@ -80,17 +86,25 @@ class Control:
                     return found.out
         raise OrchestraError(why)
 
-    async def objects(self, *words: str) -> list[Any]:
-        """Returns the objects that `orchestra get` lists for these arguments."""
-        items = json.loads(await self.ask("get", *words, "-o", "json"))["items"]
-        return [from_manifest(item, strict=False)[0] for item in items]
+    async def objects(self, kind: Kind[ObjectT], *words: str) -> list[ObjectT]:
+        """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""
+        items = json.loads(await self.ask("get", kind.plural, *words, "-o", "json"))["items"]
+        objects = (from_manifest(item, strict=False)[0] for item in items)
+        return [obj for obj in objects if isinstance(obj, kind.message)]
+
+    async def nodes(self) -> "dict[str, core.Node]":
+        """Returns all nodes by name."""
+        return {node.metadata.name: node for node in await self.objects(NODE)}
 
     async def node(self, name: str) -> "core.Node | None":
         """Returns the node of this name, or None if there is none."""
-        return next(iter(await self.objects("nodes", f"--field-selector=metadata.name={name}")), None)
+        return next(iter(await self.objects(NODE, f"--field-selector=metadata.name={name}")), None)
 
     async def members(self) -> dict[str, Member]:
-        """Returns the masters by name. It asks the leader's host, since only the leader knows who is away."""
+        """Returns the masters by name.
+
+        It asks the leader's host if the fleet has it, since only the leader knows which masters are down.
+        """
         members = await self._members()
         leaders = [name for name, member in members.items() if member.role == "leader"]
         leader = next((each for each in self.masters() if each.name in leaders), self._last)
@@ -101,6 +115,7 @@ class Control:
 
     async def _members(self) -> dict[str, Member]:
         listed = json.loads(await self.ask("member", "list", "-o", "json"))["members"]
+        # A master that was added and has never started has no name yet.
         return {
             each["name"] or each["id"]: Member(each["status"], each["role"], each["apiAddress"])
             for each in listed
@@ -110,13 +125,13 @@ class Control:
         """Raises OrchestraError if stopping this host would leave two masters down at once."""
 
         async def why_not() -> str:
-            away = ", ".join(other_masters_away(name, await self.members()))
-            return away and f"its master has to keep running, since that of {away} is still away"
+            down = ", ".join(other_masters_away(name, await self.members()))
+            return f"its master has to keep running, since that of {down} is still away" if down else ""
 
         await until(why_not, min(self._seconds, _ELECTION_S))
 
     async def until_in_cluster(self, name: str, role: str) -> None:
-        """Waits until a master votes, or a node is ready."""
+        """Waits until a host's master is a running voter, or its node is Ready, depending on `role`."""
 
         async def why_not() -> str:
             try:
@@ -131,7 +146,8 @@ class Control:
         await until(why_not, self._seconds)
 
     async def is_connected(self, name: str) -> bool:
-        """Whether a node's agent answers now. A ready status may date from before a restart or a restore."""
+        """Whether a node's agent is connected now. The Ready condition may predate a restart or a restore."""
+        # The masters forward this command to the agent, so it succeeds only if the agent is connected.
         try:
             await self.ask("image", "ls", f"--node={name}")
         except CommandFailed as error:
@@ -151,7 +167,7 @@ class Control:
 
     async def others(self) -> dict[str, Other]:
         """Returns the cluster's masters and nodes that are not among the fleet's hosts, by name."""
-        nodes = {node.metadata.name: node for node in await self.objects("nodes")}
+        nodes = await self.nodes()
         members = await self.members()
         names = {each.name for each in self._remotes}
         return {
@@ -159,14 +175,15 @@ class Control:
         }
 
     async def user_of(self, token: str) -> str:
-        """Returns the user that a token belongs to, or "" if the cluster does not take it."""
+        """Returns the user that a token belongs to, or "" if the cluster rejects the token."""
+        # This call finds a host whose master answers.
         await self.members()
         assert self._last is not None
         return await self._last.user_of(token)
 
     async def pods(self, node: str) -> dict[str, bool]:
-        """Returns, for each pod that is meant to keep running on a node, whether it is ready."""
-        found = await self.objects("pods", "-A", f"--field-selector=spec.nodeName={node}")
+        """Returns, by namespace/name, whether each long-running pod on a node is ready."""
+        found = await self.objects(POD, "-A", f"--field-selector=spec.nodeName={node}")
         return {
             name_of(pod): is_ready(pod)
             for pod in found
@@ -180,17 +197,19 @@ class Control:
             "nodeName": node,
             "restartPolicy": "Never",
             "tolerations": [{"operator": "Exists"}],
+            # Orchestra runs a container without an image on the node's own files.
             "containers": [{"name": "check", "command": ["true"]}],
         }
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
 
         async def why_not() -> str:
-            for pod in await self.objects("pods", "-nkube-system", f"--field-selector=metadata.name={name}"):
+            for pod in await self.objects(POD, "-nkube-system", f"--field-selector=metadata.name={name}"):
                 if pod.status.phase == "Succeeded":
                     return ""
                 if pod.status.phase == "Failed":
-                    ends = "".join(each.state.terminated.message for each in pod.status.containerStatuses)
-                    raise OrchestraError(f"a pod fails there: {pod.status.message or ends or 'no message'}")
+                    statuses = pod.status.containerStatuses
+                    reason = pod.status.message or "".join(each.state.terminated.message for each in statuses)
+                    raise OrchestraError(f"a pod fails there: {reason or 'no message'}")
             return "no pod has run there"
 
         await self.ask("create", "-nkube-system", "-f", "-", stdin=json.dumps(manifest).encode())
@@ -202,10 +221,11 @@ class Control:
     async def drain(self, remote: Remote, *, force: bool) -> None:
         """Drains a host's node, and returns when the replacements of its pods are ready elsewhere."""
         remote.step("moving its pods away")
-        await self.ask(
-            "drain", remote.name, "--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements",
-            f"--timeout={self._seconds:g}s", *["--force"] * force,
-        )  # fmt: skip
+        flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements"]
+        flags.append(f"--timeout={self._seconds:g}s")
+        if force:
+            flags.append("--force")
+        await self.ask("drain", remote.name, *flags)
 
     @asynccontextmanager
     async def drained(self, remote: Remote, *, force: bool) -> AsyncIterator[None]:
@@ -220,12 +240,13 @@ class Control:
                 await self.ask("uncordon", remote.name)
 
     async def forget(self, name: str, role: str) -> None:
-        """Removes a master from the cluster's members, or revokes a node's credentials."""
+        """Removes a master from the Raft group, or revokes an agent's credentials, depending on `role`."""
         if role == MASTER:
             members = await self.members()
             if name in members:
                 if members[name].role == "leader":
                     await self.ask("member", "move-leader")
+                    # This call switches to the new leader's host.
                     await self.members()
                 await self.ask("member", "remove", name)
             return

@@ -1,8 +1,9 @@
-"""Gives a fleet's nodes those labels of the inventory that only an administrator may set.
+"""Handles the restricted node labels of a fleet's inventory, which only an administrator may set.
 
-A master ignores or refuses restricted labels, such as `node-role.kubernetes.io/worker`, in an agent's
-registration. So `plans.py` keeps them out of the agent's configuration, and `launch.py` patches the Node from
-a master's host.
+The inventory is the file that lists the hosts for `orchestra fleet`, and it may give each host node labels.
+As with Kubernetes' NodeRestriction, a node's agent may not set labels such as
+`node-role.kubernetes.io/worker` on itself. So `plans.py` keeps those out of the agent's configuration, and
+`launch.py` patches the Node with an administrator's rights.
 """
 
 from collections.abc import Mapping
@@ -12,7 +13,8 @@ from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.objects.names import is_restricted_node_label
 from orchestra.pb import core
 
-# Lists the labels that a fleet has set, so that it can remove them later without touching a user's.
+# This annotation of a Node lists the keys of the labels that `orchestra fleet` has set, separated by commas.
+# So the fleet can remove its labels later without touching a user's.
 ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
@@ -31,20 +33,21 @@ def agent_flags(host: Host) -> Mapping[str, object]:
     restricted = restricted_labels(host)
     if not restricted:
         return host.agent
-    own = {key: value for key, value in _labels_of(host).items() if key not in restricted}
+    unrestricted = {key: value for key, value in _labels_of(host).items() if key not in restricted}
     flags = {flag: value for flag, value in host.agent.items() if flag != "labels"}
-    return {**flags, "labels": own} if own else flags
+    return {**flags, "labels": unrestricted} if unrestricted else flags
 
 
 def label_patch(host: Host, node: core.Node, *, prune: bool) -> dict[str, object] | None:
     """Returns the merge patch that gives a node its host's restricted labels, or None if it has them.
 
-    prune: whether to remove the labels that a fleet has set earlier and that the host no longer has.
+    With `prune`, the patch also removes labels that the fleet has set earlier and the host no longer has.
     """
     wanted = restricted_labels(host)
     labels = node.metadata.labels
     recorded = set(filter(None, node.metadata.annotations.get(ANNOTATION, "").split(",")))
     managed = set(wanted) if prune else recorded | set(wanted)
+    # In a merge patch, None removes a key.
     changes: dict[str, str | None] = dict.fromkeys(sorted(recorded - managed))
     changes.update((key, value) for key, value in wanted.items() if labels.get(key) != value)
     if not changes and managed == recorded:

@@ -1,4 +1,10 @@
-"""Makes hosts what the inventory says: checks them, installs Orchestra, and lets them join."""
+"""Implements `orchestra fleet up` and `fleet add`: checks hosts, installs Orchestra, and joins them.
+
+A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
+are "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its configuration
+file. A "release" is one build of Orchestra, and a "bundle" has the files that a host needs to run it. A "join
+string" holds the masters' addresses and a token, with which a new master or agent joins the cluster.
+"""
 
 import json
 from collections.abc import Collection, Sequence
@@ -34,20 +40,28 @@ class Launch:
     fleet: Operation
     bundles: Bundles
     changes: Changes
-    # The backup that a new cluster begins from.
+    # The backup from which a new cluster is restored, if there is one.
     restore: Restore | None = None
-    # The keys of the hosts that this command has read from an inventory file. Only those lose restricted
-    # labels: a computer that has taken a host over by its address does not know them.
+    # The SSH target and port of each host that this command has read from an inventory file. Only their nodes
+    # lose labels that the inventory lacks: for a host named on the command line, the labels may be unknown.
     in_file: Collection[tuple[str, int]] = ()
+    # The descriptions of init systems that were shown already. Each is shown once, not for every host.
     _said: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
-        """Examines the hosts and assigns their roles. Raises: OrchestraError unless the launch can begin."""
+        """Examines the hosts and assigns their roles.
+
+        `masters` is the number of masters to have, or 0 for the default. With `fix`, it also repairs the
+        problems that have an automatic fix.
+
+        Raises: OrchestraError unless the launch can begin.
+        """
         fleet = self.fleet
+        # A host without a hostname has not been inspected yet.
         await fleet.each([each for each in fleet.remotes if not each.facts.hostname], Remote.survey)
         joined = [each.label for each in fleet.remotes if each.installed.roles]
         if joined and not fleet.control.masters():
-            advice = "name them too, or begin anew with `orchestra fleet reset`"
+            advice = "name them too, or start over with `orchestra fleet reset`"
             if len(fleet.working) < len(fleet.remotes):
                 advice = "if they have new addresses, name them by these"
             raise OrchestraError(
@@ -56,18 +70,19 @@ class Launch:
         if self.restore is not None:
             await self.restore.check(fleet)
         roles = plans.assign_roles([each.host.roles for each in fleet.remotes], masters)
-        for each, own in zip(fleet.remotes, roles, strict=True):
-            each.host = replace(each.host, roles=own)
+        for each, host_roles in zip(fleet.remotes, roles, strict=True):
+            each.host = replace(each.host, roles=host_roles)
         found = await self._examine()
-        if fix and any(finding.fix for own in found.values() for finding in own):
+        if fix and any(finding.fix for findings in found.values() for finding in findings):
             await self._fix(found)
             found = await self._examine()
         await fleet.each(found, lambda each: _report(each, found[each]))
-        # A host that does not answer may be the master of a cluster that exists.
+        # A host that does not answer may be the master of an existing cluster, so do not create a second one.
         if not fleet.control.masters() and len(fleet.working) < len(fleet.remotes):
             raise OrchestraError("nothing is installed until every host of a new cluster passes its checks")
 
     async def _examine(self) -> dict[Remote, list[Finding]]:
+        """Returns the problems of each host that has not failed."""
         remotes = self.fleet.working
         candidates = [
             checks.Candidate(
@@ -83,33 +98,36 @@ class Launch:
         return dict(zip(remotes, await checks.examine(candidates), strict=True))
 
     async def _fix(self, found: dict[Remote, list[Finding]]) -> None:
-        serving = []
+        """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""
+        # Hosts that are already in the cluster reboot afterwards, one at a time.
+        to_reboot = []
 
-        async def mend(remote: Remote) -> None:
+        async def fix_host(remote: Remote) -> None:
             fixed = [finding for finding in found[remote] if finding.fix and await _fix(remote, finding)]
             if any(finding.needs_reboot for finding in fixed):
                 if remote.installed.roles:
-                    serving.append(remote)
+                    to_reboot.append(remote)
                 else:
                     await remote.reboot()
 
-        await self.fleet.each(found, mend)
-        await self.changes.reboot(serving)
+        await self.fleet.each(found, fix_host)
+        await self.changes.reboot(to_reboot)
         await self.fleet.survey()
 
     async def describe(self) -> None:
-        """Says what `install` would do."""
+        """Prints what `install` would do, for --dry-run."""
         release = await self.bundles.release()
         try:
-            nodes = await self._nodes()
+            nodes = await self.fleet.control.nodes()
         except OrchestraError:
             # No master runs yet, so all restricted labels count as missing.
             nodes = {}
 
-        async def say(remote: Remote) -> None:
+        async def describe_host(remote: Remote) -> None:
             steps = [] if remote.installed.release else [f"install {release}"]
             steps += [f"make it the {role} {remote.name}" for role in _missing(remote)]
-            steps += [f"move its master to {remote.address}"] * remote.has_moved
+            if remote.has_moved:
+                steps.append(f"move its master to {remote.address}")
             steps += [f"restart its {role} with new settings" for role in _outdated(remote)]
             steps += [f"start its {role}" for role in await _stopped(remote)]
             if self._label_patch(remote, nodes.get(remote.name, core.Node())):
@@ -117,7 +135,7 @@ class Launch:
             await bring_haproxy(self.bundles, remote, dry_run=True)
             remote.step(f"would {', '.join(steps)}" if steps else "unchanged")
 
-        await self.fleet.each(self.fleet.remotes, say)
+        await self.fleet.each(self.fleet.remotes, describe_host)
 
     async def install(self) -> None:
         """Installs Orchestra on the hosts, lets them join the cluster, and applies changed settings.
@@ -129,11 +147,12 @@ class Launch:
         fleet = self.fleet
         is_new = not fleet.control.masters()
         await fleet.each(fleet.remotes, self._prepare)
+        # If DHCP has given masters new addresses, repair that first, because all later steps need a majority.
         have_moved = await move_masters(fleet)
         await point_agents(fleet, all_of_them=have_moved)
         masters = [each for each in fleet.remotes if MASTER in _missing(each)]
         if is_new and not await fleet.one(masters.pop(0), self._found):
-            raise OrchestraError("no master runs: mend what is named above, and run this again")
+            raise OrchestraError("no master runs: fix the errors above, and run this again")
         for master in masters:
             await fleet.one(master, partial(self._join, MASTER))
         await fleet.each(
@@ -146,24 +165,24 @@ class Launch:
             await self.restore.finish(fleet)
         await fleet.each(fleet.remotes, self._finish)
 
-    async def _nodes(self) -> dict[str, core.Node]:
-        return {node.metadata.name: node for node in await self.fleet.control.objects("nodes")}
-
     def _label_patch(self, remote: Remote, node: core.Node) -> dict[str, object] | None:
+        """Returns the merge patch for the labels that an agent may not set itself, or None if none is due."""
         if AGENT not in remote.host.roles:
             return None
         return label_patch(remote.host, node, prune=plans.key_of(remote.host) in self.in_file)
 
     async def _label_node(self, remote: Remote) -> None:
-        """Sets the inventory's restricted labels, with the rights of an administrator."""
+        """Sets those of the inventory's node labels that need the rights of an administrator."""
         if not restricted_labels(remote.host) and plans.key_of(remote.host) not in self.in_file:
             return
         control = self.fleet.control
         node = await control.node(remote.name)
-        if node is not None and (patch := self._label_patch(remote, node)):
+        patch = None if node is None else self._label_patch(remote, node)
+        if patch:
             await control.ask("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
 
     async def _prepare(self, remote: Remote) -> None:
+        """Installs a release on a new host, supplies HAProxy, and starts a master that is stopped."""
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await bring(self.bundles, remote)
             await releases.switch(remote.shell, release)
@@ -176,17 +195,20 @@ class Launch:
     async def _start(self, remote: Remote, role: str, settings: Settings) -> None:
         remote.step(f"starting its {role}")
         await remote.configure(role, settings)
-        if (how := await remote.restart(role)) not in self._said:
-            self._said.add(how)
-            remote.note(how)
+        description = await remote.restart(role)
+        if description not in self._said:
+            self._said.add(description)
+            remote.note(description)
 
     async def _found(self, remote: Remote) -> None:
+        """Starts the first master of a new cluster."""
         if self.restore is not None:
             await self.restore.make_store(remote)
         await self._start(remote, MASTER, remote.wanted(MASTER))
         await self.fleet.control.until_in_cluster(remote.name, MASTER)
 
     async def _join(self, role: str, remote: Remote) -> None:
+        """Starts a role with a single-use join string, and afterwards removes that from its settings."""
         control = self.fleet.control
         settings = remote.wanted(role)
         if role not in remote.installed.settings:
@@ -197,19 +219,26 @@ class Launch:
         await self._start(remote, role, {**settings, "join": string.strip()})
         await control.until_in_cluster(remote.name, role)
         if role == AGENT and self.restore is not None:
+            # In a restored cluster, the node's Ready condition may come from the backup.
             await control.until_connected(remote.name)
         await remote.configure(role, settings)
 
     async def _free_name(self, name: str, role: str) -> None:
         """Frees a name that a stopped master or node still has, so that a reinstalled host can join.
 
-        Raises: OrchestraError if a running one has the name.
+        Raises: OrchestraError if a running master or node has the name.
         """
         control = self.fleet.control
-        known = (await control.members()).get(name) if role == MASTER else await control.node(name)
-        if known is None:
-            return
-        if known.is_healthy if isinstance(known, plans.Member) else await control.is_connected(name):
+        if role == MASTER:
+            member = (await control.members()).get(name)
+            if member is None:
+                return
+            is_running = member.is_healthy
+        else:
+            if await control.node(name) is None:
+                return
+            is_running = await control.is_connected(name)
+        if is_running:
             raise OrchestraError(
                 f"a running {role} of the cluster is named {name}: give this host another name"
             )
@@ -238,10 +267,12 @@ async def _fix(remote: Remote, finding: Finding) -> bool:
 
 
 async def _report(remote: Remote, findings: Sequence[Finding]) -> None:
+    """Prints a host's warnings, and raises OrchestraError with the problems that prevent its launch."""
     faults = []
     for finding in findings:
-        text = str(finding) + " (--fix does that)" * bool(finding.fix)
-        # A host that serves already is not given up for, say, a disk that has filled since.
+        text = f"{finding} (--fix does that)" if finding.fix else str(finding)
+        # On a host that has already joined in all its roles, even a fatal problem, such as a full disk, is
+        # only a warning.
         if finding.is_fatal and _missing(remote):
             faults.append(text)
         else:
@@ -253,10 +284,15 @@ async def _report(remote: Remote, findings: Sequence[Finding]) -> None:
 
 
 def _missing(remote: Remote) -> list[str]:
+    """Returns the roles that a host should have, and in which it has not joined the cluster yet."""
     return [role for role in ROLES if role in remote.host.roles and not remote.installed.has_joined(role)]
 
 
 def _outdated(remote: Remote) -> dict[str, Settings]:
+    """Returns the new settings of each role that needs a restart, by role.
+
+    That is a role whose settings have changed, or any role if the host's last change was interrupted.
+    """
     installed = remote.installed
     wanted = {role: remote.wanted(role) for role in ROLES if installed.has_joined(role)}
     return {
@@ -265,4 +301,5 @@ def _outdated(remote: Remote) -> dict[str, Settings]:
 
 
 async def _stopped(remote: Remote) -> list[str]:
+    """Returns the roles in which a host has joined the cluster, but whose process does not run."""
     return [role for role in ROLES if remote.installed.has_joined(role) and not await remote.pid(role)]

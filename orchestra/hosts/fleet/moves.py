@@ -1,4 +1,9 @@
-"""Mends a fleet whose machines have other addresses than its masters and agents know, as after DHCP."""
+"""Repairs a cluster after its masters' machines have got new IP addresses, for example from DHCP.
+
+`orchestra fleet up` calls it. Masters (the control plane) know each other by address, and agents (one on each
+node) remember the masters' addresses. Both are restarted over SSH with a temporary flag in their settings
+that gives them the new addresses.
+"""
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port
 from orchestra.base.errors import OrchestraError
@@ -10,9 +15,9 @@ from orchestra.objects.pods.readiness import is_ready
 
 
 async def move_masters(fleet: Operation) -> bool:
-    """Restarts the masters whose machines have lost their address, and returns whether there were any.
+    """Restarts the masters whose machines have new addresses, and returns whether there were any.
 
-    They restart together, because none of them can be checked before a majority is back.
+    They restart together, because the health of none can be checked until a majority is back.
     """
     moved = [each for each in fleet.working if each.has_moved]
     peers = [f"{each.name}={host_port(each.address, PEER_PORT)}" for each in _masters(fleet)]
@@ -20,7 +25,8 @@ async def move_masters(fleet: Operation) -> bool:
     async def restart(remote: Remote) -> None:
         remote.step(f"moving its master from {remote.installed.address} to {remote.address}")
         address = host_port(remote.address, API_PORT)
-        # Other changes of the inventory wait for their turn, in which they can be rolled back.
+        # Only the addresses change here. Other changed settings are applied later, with a rollback on
+        # failure.
         settings = {
             **remote.installed.settings[MASTER],
             **remote.wanted_addresses(),
@@ -35,6 +41,7 @@ async def move_masters(fleet: Operation) -> bool:
             return "" if is_known else "the cluster does not have its new address"
 
         await until(why_not, remote.seconds)
+        # The cluster has stored the address, so the temporary flag is no longer needed.
         await remote.configure(MASTER, _without(settings, "initial-cluster"))
 
     await fleet.each(moved, restart)
@@ -42,34 +49,38 @@ async def move_masters(fleet: Operation) -> bool:
 
 
 async def point_agents(fleet: Operation, *, all_of_them: bool) -> None:
-    """Restarts agents with the masters' present addresses: all, or those that have stopped or are not ready.
+    """Restarts agents with the masters' current addresses. Their pods keep running.
 
-    An agent that was away while the masters moved knows none that works. Pods run on.
+    Without `all_agents`, it restarts only those that are stopped or whose node is not Ready. Such an agent
+    may have been offline while the masters moved, and then knows no working address.
     """
     agents = [each for each in fleet.working if each.installed.has_joined(AGENT)]
     ready = await _ready_nodes(fleet) if agents and not all_of_them else set()
     masters = [host_port(each.address, API_PORT) for each in _masters(fleet)]
 
     async def restart(remote: Remote) -> None:
-        runs = bool(await remote.pid(AGENT))
-        if runs and remote.name in ready:
+        is_running = bool(await remote.pid(AGENT))
+        if is_running and remote.name in ready:
             return
-        remote.step("telling its agent where the masters are" if runs else "starting its agent")
-        settings = _without(remote.installed.settings[AGENT] if runs else remote.wanted(AGENT), "master")
+        remote.step("telling its agent where the masters are" if is_running else "starting its agent")
+        # A running agent keeps its settings here, so that changes get a health check and a rollback later.
+        settings = remote.installed.settings[AGENT] if is_running else remote.wanted(AGENT)
+        settings = _without(settings, "master")
         await remote.configure(AGENT, {**settings, "master": masters})
         await remote.restart(AGENT)
-
         await fleet.control.until_connected(remote.name)
+        # The agent remembers the addresses now, so the flag is no longer needed.
         await remote.configure(AGENT, settings)
 
     await fleet.each(agents, restart)
 
 
 async def _ready_nodes(fleet: Operation) -> set[str]:
+    """Returns the names of the Ready nodes, or of all hosts if the cluster does not answer."""
     try:
-        return {node.metadata.name for node in await fleet.control.objects("nodes") if is_ready(node)}
+        return {name for name, node in (await fleet.control.nodes()).items() if is_ready(node)}
     except OrchestraError as error:
-        # Agents that have stopped are still worth starting, and those that run are left alone.
+        # Treating all as Ready leaves running agents alone, while stopped ones are still started.
         fleet.say(f"warning: the cluster does not say which nodes are ready: {error}")
         return {each.name for each in fleet.remotes}
 

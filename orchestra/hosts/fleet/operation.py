@@ -1,4 +1,8 @@
-"""One command's work on a fleet: its hosts, and which of them have failed."""
+"""The state of one `orchestra fleet` command: its hosts, and which of them have failed.
+
+A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command creates a FleetOperation, and
+runs its steps through it, so that one failing host does not abort the work on the others.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -18,13 +22,15 @@ _HOSTS_AT_ONCE: Final = 32
 class Operation:
     """Runs one command's steps on the hosts of a fleet, and leaves out the hosts that have failed.
 
-    `seconds` is the time limit of each step.
+    `timeout_seconds` is the time limit of each step.
     """
 
-    def __init__(self, hosts: Sequence[Host], ssh: Ssh, progress: Progress, seconds: float) -> None:
-        self.remotes = [Remote(host, ssh.shell(host), progress, seconds) for host in hosts]
+    def __init__(self, hosts: Sequence[Host], ssh: Ssh, progress: Progress, timeout_seconds: float) -> None:
+        self.remotes = [Remote(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
+        # Prints a line that concerns no single host.
         self.say = progress.say
-        self.control = Control(self.remotes, seconds)
+        # The client of the cluster. It shares the list above, and so sees when a host is removed from it.
+        self.control = Control(self.remotes, timeout_seconds)
         self._turns = asyncio.Semaphore(_HOSTS_AT_ONCE)
         progress.begin([each.label for each in self.remotes])
 
@@ -33,24 +39,26 @@ class Operation:
         """The hosts that have not failed."""
         return [each for each in self.remotes if not each.failure]
 
-    def named(self, words: Sequence[str]) -> list[Remote]:
-        """Returns the hosts with these names or addresses, or all if none is given.
+    def named(self, names: Sequence[str]) -> list[Remote]:
+        """Returns the hosts with these node names or SSH targets, or all hosts if `names` is empty.
 
-        Raises: OrchestraError.
+        A leading `user@` is ignored.
+
+        Raises: OrchestraError for an unknown name.
         """
-        known = {word: each for each in self.remotes for word in (each.name, each.label)}
-        wanted = [word.rpartition("@")[2] for word in words]
-        if unknown := [word for word in wanted if word not in known]:
-            names = ", ".join(each.name for each in self.remotes)
-            raise OrchestraError(f'the fleet has no host "{unknown[0]}" (there are: {names})')
-        return list(dict.fromkeys(known[word] for word in wanted)) or list(self.remotes)
+        known = {name: each for each in self.remotes for name in (each.name, each.label)}
+        wanted = [name.rpartition("@")[2] for name in names]
+        if unknown := [name for name in wanted if name not in known]:
+            choices = ", ".join(each.name for each in self.remotes)
+            raise OrchestraError(f'the fleet has no host "{unknown[0]}" (there are: {choices})')
+        return list(dict.fromkeys(known[name] for name in wanted)) or list(self.remotes)
 
     async def survey(self) -> None:
         """Connects to all hosts, and reads their facts and what is installed on them."""
         await self.each(self.remotes, Remote.survey)
 
     async def each(self, remotes: Iterable[Remote], work: Callable[[Remote], Awaitable[object]]) -> None:
-        """Works on hosts in parallel."""
+        """Runs `work` on the hosts in parallel. Errors are handled as in `run_on`."""
         await asyncio.gather(*(self.one(each, work) for each in remotes))
 
     async def one(self, remote: Remote, work: Callable[[Remote], Awaitable[object]]) -> bool:
@@ -70,7 +78,7 @@ class Operation:
         return not remote.failure
 
     async def in_turn(self, remotes: Iterable[Remote]) -> list[Remote]:
-        """Returns the hosts that have not failed, in the order in which they may stop.
+        """Returns those of the hosts that have not failed: agents first, then masters, and the leader last.
 
         Raises: OrchestraError.
         """

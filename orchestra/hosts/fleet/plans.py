@@ -1,4 +1,10 @@
-"""Pure functions that decide each host's roles and settings, and the order in which hosts change."""
+"""The decisions of `orchestra fleet` that need no I/O: hosts' roles and settings, and their restart order.
+
+A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
+are "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its configuration
+file. A "release" is one build of Orchestra, named VERSION-HASH. A "join string" holds the masters' addresses
+and a token, with which a new master or agent joins the cluster.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -14,13 +20,15 @@ from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
 
-# The flags that a fleet sets itself, or relies on.
+# The flags of each role that an inventory may not set, because the fleet sets them or relies on their
+# default.
 OWN_FLAGS: Final = {
     MASTER: ("name", "listen", "advertise", "peer-listen", "join", "token", "initial-cluster", "learner",
              "store", "trust-local", "insecure"),
     AGENT: ("name", "address", "join", "token", "master", "reset"),
 }  # fmt: skip
 
+# The values of one role's flags, by the flags' names.
 Settings = Mapping[str, object]
 
 
@@ -28,8 +36,10 @@ Settings = Mapping[str, object]
 class Installed:
     """The state of Orchestra's installation on a host."""
 
+    # The current release, or "" if there is none.
     release: str = ""
-    # The release to roll back to. It is set only while a change has not yet proved healthy.
+    # The release to roll back to. It is set only while a change has not yet passed its health check, so a
+    # later command that finds it set knows that the change was interrupted.
     fallback: str = ""
     # The content of each installed role's configuration file, by role.
     settings: Mapping[str, Settings] = field(default_factory=dict)
@@ -58,8 +68,11 @@ class Installed:
 class Member(NamedTuple):
     """A master as `orchestra member list` shows it."""
 
+    # "started" if the master runs and the leader reaches it.
     status: str
+    # Its role in Raft, such as "leader", "follower" or "learner".
     role: str
+    # The HOST:PORT of its API.
     address: str = ""
 
     @property
@@ -69,12 +82,12 @@ class Member(NamedTuple):
 
 
 def key_of(host: Host) -> tuple[str, int]:
-    """Returns the key that identifies a host within a fleet, unless jump hosts give it to several."""
+    """Returns a host's SSH target and port. Only hosts behind different jump hosts can share them."""
     return host.target, host.port
 
 
 def keyed(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
-    """Returns hosts by their keys. Those with equal keys are told apart by their order."""
+    """Returns hosts by their SSH target, their port, and the number of earlier hosts that share both."""
     found = {}
     counts = Counter[tuple[str, int]]()
     for host in hosts:
@@ -86,8 +99,8 @@ def keyed(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
 def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> list[Host]:
     """Returns the known hosts, updated from `given`, followed by the new hosts of `given`.
 
-    `are_words` says that `given` comes from command-line arguments, which carry no settings. A known host
-    then keeps its own settings, and a new one gets the settings that all known hosts share.
+    `from_arguments` says that `given` comes from command-line arguments, which carry no settings. A known
+    host then keeps its own settings, and a new one gets the settings that all known hosts share.
     """
     hosts = keyed(known)
     for key, host in keyed(given).items():
@@ -107,6 +120,7 @@ def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> 
 
 
 def _shared(settings: Sequence[Settings]) -> Settings:
+    """Returns the flags that have the same value in all the settings. Node labels are never inherited."""
     return {
         flag: value
         for flag, value in settings[0].items()
@@ -114,32 +128,35 @@ def _shared(settings: Sequence[Settings]) -> Settings:
     }
 
 
-def assign_roles(asked: Sequence[Collection[str]], masters: int = 0) -> list[frozenset[str]]:
-    """Returns the roles of each host, given the roles that the inventory asks for.
+def assign_roles(requested: Sequence[Collection[str]], masters: int = 0) -> list[frozenset[str]]:
+    """Returns the roles of each host, given the roles that the inventory requests for each.
 
-    Hosts without a role become agents, and the first of them become masters too until there are `masters`. If
-    neither `masters` nor the inventory says how many, there are three, or one in a fleet of fewer than three
-    hosts: two masters fail twice as often as one.
+    Hosts without a role become agents, and the first of them also become masters until there are `masters`.
+    If that is 0 and the inventory names no master, there are three, or one if fewer than three hosts are
+    available. Two would be worse than one: both have to run for a majority.
 
     Raises: OrchestraError.
     """
-    named = sum(MASTER in roles for roles in asked)
-    free = [n for n, roles in enumerate(asked) if not roles]
-    wanted = masters or named or (3 if len(free) >= 3 else 1)
-    if not named <= wanted <= named + len(free):
+    named = sum(MASTER in roles for roles in requested)
+    unassigned = [index for index, roles in enumerate(requested) if not roles]
+    wanted = masters or named or (3 if len(unassigned) >= 3 else 1)
+    if not named <= wanted <= named + len(unassigned):
+        noun = "master" if wanted == 1 else "masters"
         raise OrchestraError(
-            f"the fleet is to have {wanted} master{'s' * (wanted != 1)}, but {named} of its hosts have that "
-            f"role and {len(free)} have no role yet: set `roles` in the inventory"
+            f"the fleet is to have {wanted} {noun}, but {named} of its hosts have that role and "
+            f"{len(unassigned)} have no role yet: set `roles` in the inventory"
         )
-    chosen = free[: wanted - named]
-    return [frozenset(ROLES if n in chosen else roles or (AGENT,)) for n, roles in enumerate(asked)]
+    assigned = [frozenset(roles or (AGENT,)) for roles in requested]
+    for index in unassigned[: wanted - named]:
+        assigned[index] = frozenset(ROLES)
+    return assigned
 
 
 def settings_of(role: str, host: Host, address: str) -> Settings:
-    """The content of a role's configuration file."""
+    """Returns the settings that a host's role should have. `address` is the one that a master advertises."""
     common = {"name": host.name, "data-dir": DATA_DIRS[role]}
     if role == AGENT:
-        # Without an address, a node follows that of its machine.
+        # Without a fixed address, the agent detects its machine's address, and follows changes of it.
         return {**common, **({"address": host.address} if host.address else {}), **agent_flags(host)}
     everywhere = "::" if ":" in address else "0.0.0.0"
     return {
@@ -152,7 +169,7 @@ def settings_of(role: str, host: Host, address: str) -> Settings:
 
 
 def why_unchangeable(host: Host, installed: Installed) -> str:
-    """Says why an installed host cannot become what the inventory asks, or returns "" if it can."""
+    """Returns why an installed host cannot be changed to match the inventory, or "" if it can."""
     if installed.name and installed.name != host.name:
         return f"it is installed under the name {installed.name}"
     for role in installed.roles:
@@ -165,17 +182,22 @@ def why_unchangeable(host: Host, installed: Installed) -> str:
 
 
 def is_older(release: str, than: str) -> bool:
-    """Compares the versions of two releases, which are named VERSION-HASH."""
+    """Whether a release has a lower version than another. Both are named VERSION-HASH."""
     return Version(release.rpartition("-")[0]) < Version(than.rpartition("-")[0])
 
 
 def turn_of(name: str, members: Mapping[str, Member]) -> int:
     """Returns a sort key that puts agents first and the leader last, so that leadership moves only once."""
-    return 0 if name not in members else 2 if members[name].role == "leader" else 1
+    if name not in members:
+        return 0
+    return 2 if members[name].role == "leader" else 1
 
 
 def other_masters_away(name: str, members: Mapping[str, Member]) -> list[str]:
-    """The masters that have to be back before this host may stop."""
+    """Returns the unhealthy masters that have to recover before the named host may stop.
+
+    A host without a healthy master may always stop, because that costs no vote.
+    """
     if name not in members or not members[name].is_healthy:
         return []
     return [other for other, member in members.items() if not member.is_healthy]

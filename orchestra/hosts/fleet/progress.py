@@ -1,4 +1,8 @@
-"""Shows what happens on each host: a live line on a terminal, else a line for each step."""
+"""The progress display of the `orchestra fleet` commands, which work on many hosts at once.
+
+On a terminal, each host has a "live" line at the bottom, which shows its current step and is redrawn in
+place. Otherwise, each step is printed as a new line. Notes and other messages are always permanent.
+"""
 
 import shutil
 from collections.abc import Iterator
@@ -11,26 +15,29 @@ class Progress:
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
+        # The current step of each host, by the host's name. It is "" before the first step.
         self._lines: dict[str, str] = {}
+        # How many live lines are on the screen, which the next write has to erase.
         self._drawn = 0
         self._is_paused = False
+        # The width of the column of host names.
         self._width = 0
         self._is_live = False
 
     def begin(self, hosts: list[str]) -> None:
-        """Sets the hosts. Their lines are live only if all fit the screen, since others cannot be redrawn."""
+        """Sets the hosts. Lines are live only if all fit the screen, as scrolled ones cannot be redrawn."""
         self._lines = dict.fromkeys(hosts, "")
         self._width = max(map(len, hosts), default=0)
         self._is_live = self._out.isatty() and len(hosts) < shutil.get_terminal_size().lines
 
     def step(self, host: str, text: str) -> None:
-        """Replaces a host's line."""
+        """Shows the step that a host is at, in place of its previous step."""
         if self._lines[host] != text:
             self._lines[host] = text
             self._write("" if self._is_live else self._line(host, text) + "\n")
 
     def failed(self, host: str) -> None:
-        """Ends a host's live line, if it has one."""
+        """Shows "failed" in a host's live line, if it has one."""
         if self._is_live and self._lines[host]:
             self.step(host, "failed")
 
@@ -53,15 +60,17 @@ class Progress:
             self._is_paused = False
 
     def _line(self, host: str, text: str) -> str:
-        # What a host prints must not move the cursor.
+        # The text may come from the host. Control characters in it must not move the cursor.
         shown = "".join(each if each.isprintable() else " " for each in text.expandtabs())
         return f"{host:<{self._width}}  {shown}"
 
     def _write(self, lasting: str) -> None:
+        """Erases the live lines, prints the permanent text, and draws the live lines again below it."""
         live = []
         if self._is_live and not self._is_paused:
             columns = shutil.get_terminal_size().columns - 1
             live = [self._line(host, text)[:columns] + "\n" for host, text in self._lines.items() if text]
+        # The escape sequences move the cursor up, and clear the screen from there.
         erase = f"\x1b[{self._drawn}F\x1b[J" if self._drawn else ""
         self._drawn = len(live)
         self._out.write(erase + lasting + "".join(live))

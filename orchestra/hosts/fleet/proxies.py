@@ -1,4 +1,7 @@
-"""Brings HAProxy to the nodes of a fleet that have no fit one of their own."""
+"""Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
+
+A node needs HAProxy to serve Ingresses and Gateways. The user's computer downloads it from Debian's archive.
+"""
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import why_unfit
@@ -10,15 +13,17 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def bring_haproxy(bundles: Bundles, remote: Remote, *, dry_run: bool = False) -> None:
-    """Gives a node Debian's newest HAProxy if it needs one, or has an older one of ours.
+    """Gives a node Debian's newest HAProxy, if it has no suitable one or has an older one from the fleet.
 
     A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable.
     """
     if AGENT not in remote.host.roles:
         return
+    # The name of the HAProxy that the fleet has installed on the host earlier, or "" if there is none.
     brought = ""
     try:
         brought, reports = await releases.haproxies(remote.shell)
+        # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
         if not brought and not all(map(why_unfit, reports)):
             return
         if dry_run:
@@ -34,10 +39,11 @@ async def bring_haproxy(bundles: Bundles, remote: Remote, *, dry_run: bool = Fal
     except Unreachable:
         raise
     except OrchestraError as error:
-        remote.note(
-            f"warning: it keeps its HAProxy, which may lack security fixes: {error}"
-            if brought
-            else f"warning: it gets no HAProxy, so it serves no Ingress and no Gateway: {error}\n"
-            "Install HAProxy 2.4 or newer there. Or run `orchestra fleet up` again, when this computer "
-            "reaches Debian's archive or a mirror in ORCHESTRA_DEBIAN_MIRROR."
-        )
+        if brought:
+            remote.note(f"warning: it keeps its HAProxy, which may lack security fixes: {error}")
+        else:
+            remote.note(
+                f"warning: it gets no HAProxy, so it serves no Ingress and no Gateway: {error}\n"
+                "Install HAProxy 2.4 or newer there. Or run `orchestra fleet up` again, when this computer "
+                "reaches Debian's archive or a mirror in ORCHESTRA_DEBIAN_MIRROR."
+            )

@@ -1,4 +1,9 @@
-"""Pure functions that tell a fleet's hosts by what is installed on them, whatever address leads there."""
+"""Pure functions that recognize a host by what is installed on it, for `orchestra fleet up`.
+
+The user's computer saves a list of the fleet's hosts, with their SSH targets. But a host may since have got
+another address, or may have been installed from another computer. Its configuration files still have its node
+name and its "settings", which are the flags of its master and its agent.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -8,26 +13,33 @@ from orchestra.hosts.fleet.plans import OWN_FLAGS, Installed, Settings
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 
 
-def former_places(names: Sequence[str], found: Sequence[str]) -> dict[int, int]:
-    """Maps each host that answers as another one of the fleet to that other, both by their position.
+def former_places(saved_names: Sequence[str], installed_names: Sequence[str]) -> dict[int, int]:
+    """Finds hosts that have moved. Maps the index at which each now answers to the index that it had.
 
-    `names` are the hosts' names in the inventory, and `found` those installed there, or "" where a host has
-    none or does not answer. A host that answers under its own name keeps it.
+    Both lists have an entry for each SSH target. `saved_names` are the node names in the saved list.
+    `installed_names` are the names found at the targets, or "" if there is none or the target does not
+    answer. A host that still answers at its own target has not moved, even if another target has its name
+    too.
     """
-    vacated = {name: at for at, name in enumerate(names) if name and found[at] != name}
-    return {at: vacated.pop(name) for at, name in enumerate(found) if name in vacated}
+    vacated = {
+        name: index for index, name in enumerate(saved_names) if name and installed_names[index] != name
+    }
+    return {index: vacated.pop(name) for index, name in enumerate(installed_names) if name in vacated}
 
 
-def at_place(host: Host, place: Host) -> Host:
-    """Returns a host with its name, roles and settings, as it is reached at another place."""
-    options = place.ssh_options or host.ssh_options
+def at_place(host: Host, reached_as: Host) -> Host:
+    """Returns `host` with its own name, roles and settings, but with the SSH target of `reached_as`."""
     return replace(
-        host, target=place.target, port=place.port, user=place.user or host.user, ssh_options=options
+        host,
+        target=reached_as.target,
+        port=reached_as.port,
+        user=reached_as.user or host.user,
+        ssh_options=reached_as.ssh_options or host.ssh_options,
     )
 
 
 def with_installed_settings(host: Host, installed: Installed) -> Host:
-    """Returns a host of which only the address was given, with the settings that it runs with."""
+    """Completes a host, of which only the SSH target was given, with its installed settings."""
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))
     return replace(
@@ -39,6 +51,7 @@ def with_installed_settings(host: Host, installed: Installed) -> Host:
 
 
 def _chosen(role: str, settings: Settings) -> Settings:
+    """Returns the settings that came from a user, without those that the fleet sets by itself."""
     return {
         flag: value
         for flag, value in settings.items()

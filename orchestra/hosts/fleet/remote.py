@@ -1,4 +1,9 @@
-"""One host of a fleet: reads what is installed there, and runs its services."""
+"""One host during an `orchestra fleet` command: reads what is installed there, and controls its services.
+
+A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
+are its services, "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its
+configuration file. A "release" is one build of Orchestra; a host may have several, of which one is current.
+"""
 
 import asyncio
 import contextlib
@@ -23,20 +28,23 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
+# This file on a host names the release to roll back to, while a change has not passed its health check.
 _FALLBACK: Final = f"{ROOT}/fallback"
+# For each path, prints the link's target or the file's content, or nothing if it is missing, and then a NUL.
 _READ: Final = r"""
 for path; do
     if [ -L "$path" ]; then readlink "$path"; elif [ -e "$path" ]; then cat "$path" || exit; fi
     printf '\0'
 done"""
-# Replaces a file atomically. The size is compared to detect a connection that broke half way.
+# Replaces the file $1 atomically with standard input. It checks the size against $2, to detect a connection
+# that broke halfway.
 _WRITE: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 [ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
 """
-# Runs a command against the host's own master. Root's configuration is ignored, because its context may point
-# to another cluster.
+# Runs a command against the host's own master. Root's client configuration is ignored, because its current
+# context may point to another cluster.
 _ORCHESTRA: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
-# The token comes on standard input, because ps shows arguments.
+# Asks the host's master whose token is on standard input. It is not an argument, because ps shows those.
 _WHOAMI: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
 file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
 ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
@@ -51,7 +59,10 @@ def settings_path(role: str) -> str:
 
 
 async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
-    """Polls `why_not` until it returns "". Raises: OrchestraError with its last reason after `seconds`."""
+    """Polls `why_not`, which returns what is still wrong, until it returns "".
+
+    Raises: OrchestraError with the last reason, after `seconds`.
+    """
     now = asyncio.get_running_loop().time
     end = now() + seconds
     while why := await why_not():
@@ -67,11 +78,13 @@ class Remote:
     All methods raise OrchestraError.
     """
 
+    # The host's entry in the inventory.
     host: Host
     shell: Shell
     progress: Progress
-    # The time limit of each step.
+    # The time limit of each step, from --timeout.
     seconds: float
+    # The machine's facts, and Orchestra's installation on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installed = field(default_factory=Installed)
     # Why the command has given up on this host, or "" if it has not.
@@ -89,13 +102,17 @@ class Remote:
 
     @property
     def address(self) -> str:
-        """The address at which the other hosts reach this one."""
+        """The address at which the other hosts reach this one.
+
+        That is the inventory's if it has one, else the one that the master advertises if the machine still
+        has it, else the detected one.
+        """
         kept = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or kept or self.facts.address
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host's master advertises an address that the machine has lost."""
+        """Whether the host's master advertises an address that the machine no longer has."""
         former = self.installed.address
         return (
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
@@ -118,7 +135,7 @@ class Remote:
         self.progress.note(self.label, text)
 
     async def survey(self) -> None:
-        """Reads the machine's facts, and what is installed."""
+        """Reads the machine's facts and what is installed, and fills in a missing name and missing roles."""
         self.facts = await checks.gather(self.shell)
         found = await self.shell.run(_READ, CURRENT, _FALLBACK, *map(settings_path, ROLES))
         texts = found.out.split("\0")
@@ -131,13 +148,13 @@ class Remote:
     async def orchestra(
         self, *words: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
     ) -> Result:
-        """Runs the host's own command line. A master lets root call it without credentials."""
+        """Runs the host's `orchestra` command as root, whom the local master trusts without credentials."""
         return await self.shell.run(
             _ORCHESTRA, PROGRAM, *words, stdin=stdin, check=check, seconds=seconds or self.seconds + _SLACK_S
         )
 
     async def user_of(self, token: str) -> str:
-        """Asks the host's master whose token this is. It returns "" for one that is not valid."""
+        """Returns the user that a token belongs to, or "" if the host's master rejects the token."""
         found = await self.shell.run(
             _WHOAMI, PROGRAM, stdin=token.encode(), check=False, seconds=self.seconds
         )
@@ -146,7 +163,7 @@ class Remote:
         return "" if found.code else str(json.loads(found.out)["status"]["userInfo"]["username"])
 
     async def configure(self, role: str, settings: Settings) -> None:
-        """Writes a role's configuration file. It is sent on standard input, as it may hold a join string."""
+        """Writes a role's configuration file. It is sent on standard input, as it may hold a join token."""
         head = "# `orchestra fleet up` writes this file: change the inventory instead.\n"
         await self._write(settings_path(role), head + yaml_text(dict(settings)))
         self.installed = replace(self.installed, settings={**self.installed.settings, role: settings})
@@ -156,7 +173,10 @@ class Remote:
 
         The next command reads it if this one is interrupted.
         """
-        await (self._write(_FALLBACK, release) if release else self.shell.run('rm -f "$1"', _FALLBACK))
+        if release:
+            await self._write(_FALLBACK, release)
+        else:
+            await self.shell.run('rm -f "$1"', _FALLBACK)
         self.installed = replace(self.installed, fallback=release)
 
     async def _write(self, path: str, text: str) -> None:
@@ -165,11 +185,11 @@ class Remote:
     async def restart(self, role: str) -> str:
         """Installs a role's service from the current release, and restarts it.
 
-        Returns a sentence that says how the host keeps it running.
+        Returns a sentence for the user that names the init system which keeps the service running.
         """
-        said = await self.orchestra("service", "install", role, "--program", PROGRAM)
+        installation = await self.orchestra("service", "install", role, "--program", PROGRAM)
         await self.orchestra("service", "restart", role, f"--timeout={self.seconds:g}s")
-        return said.out.strip()
+        return installation.out.strip()
 
     async def pid(self, role: str) -> str:
         """Returns the process id of the master or the agent, or "" if it does not run."""
@@ -180,7 +200,7 @@ class Remote:
         """Reboots the machine, and returns when it is back."""
         before = self.facts.boot_id
         self.step("rebooting")
-        # The connection may end before the answer. The boot id shows whether the command has arrived.
+        # The connection may close before the command answers. A new boot id shows that it has worked.
         with contextlib.suppress(Unreachable):
             await self.shell.run("reboot")
 
@@ -198,7 +218,7 @@ def _settings(role: str, text: str) -> Settings:
     try:
         found = read_value(text.encode())
     except Unreadable as problem:
-        raise OrchestraError(f"{settings_path(role)}:{problem.line}: is no YAML: mend it") from None
+        raise OrchestraError(f"{settings_path(role)}:{problem.line}: is not valid YAML: fix it") from None
     if not isinstance(found, dict):
         raise OrchestraError(f"{settings_path(role)}: must have a line FLAG: VALUE for each setting")
     return found

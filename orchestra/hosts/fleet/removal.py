@@ -1,4 +1,7 @@
-"""Takes hosts out of a cluster, and uninstalls Orchestra from them."""
+"""Implements `orchestra fleet remove` and `fleet reset`: removes hosts from a cluster, and uninstalls them.
+
+All work is done over SSH. A host's "roles" are its services: "master" (control plane) and "agent" (node).
+"""
 
 from posixpath import dirname
 from typing import Final
@@ -10,12 +13,14 @@ from orchestra.hosts.fleet.control import Control
 from orchestra.hosts.fleet.plans import Installed
 from orchestra.hosts.fleet.remote import Remote, settings_path
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
+from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
 
-# Prints the folder if it holds something, and else removes it. A mount point stays.
+# Prints the folder $1 if it is not empty, and otherwise removes it, unless it is a mount point.
 _LEFT: Final = (
     'if [ -n "$(ls -A "$1" 2>/dev/null)" ]; then echo "$1"; else rmdir "$1" 2>/dev/null || true; fi'
 )
+# Deletes the content of the folder $1, without descending into other file systems.
 _EMPTY: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
 
 
@@ -24,7 +29,7 @@ async def check_removable(control: Control, remote: Remote, *, force: bool) -> N
     if set(await control.members()) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     await control.check_may_stop(remote.name)
-    for volume in await control.objects("persistentvolumes"):
+    for volume in await control.objects(PERSISTENT_VOLUME):
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
             claim = volume.spec.claimRef
             raise OrchestraError(
@@ -36,7 +41,8 @@ async def check_removable(control: Control, remote: Remote, *, force: bool) -> N
 async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool, delete_data: bool) -> None:
     """Drains a host, takes its master and its node out of the cluster, and uninstalls Orchestra.
 
-    A host that `is_away` cannot be reached, so it is only taken out of the cluster.
+    With `is_away`, the host cannot be reached, so it is only removed from the cluster. `force` overrides the
+    checks for volumes and for pods without a controller. `delete_data` also deletes its persistent volumes.
 
     Raises: OrchestraError.
     """
@@ -56,7 +62,10 @@ async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool
 
 
 async def uninstall(remote: Remote, *, delete_data: bool) -> None:
-    """Stops Orchestra and its pods on a host, and deletes what it has made. Raises: OrchestraError."""
+    """Stops Orchestra and its pods on a host, and deletes Orchestra's files.
+
+    Persistent volumes are kept unless `delete_data` is set. Raises: OrchestraError.
+    """
     remote.step("uninstalling")
     shell = remote.shell
     folders = []
@@ -68,7 +77,7 @@ async def uninstall(remote: Remote, *, delete_data: bool) -> None:
             if delete_data:
                 await shell.run(f"{_EMPTY} && {_LEFT}", f"{folder}/{VOLUMES_FOLDER}")
         elif folder == DATA_DIRS[MASTER]:
-            # A folder that the owner has chosen may hold more than the store.
+            # Only the default data directory is emptied. One that the user has chosen may hold other files.
             await shell.run(_EMPTY, folder)
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)

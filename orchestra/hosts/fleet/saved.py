@@ -1,4 +1,10 @@
-"""The fleets that this computer has launched. Each has a saved inventory and a context."""
+"""What the user's computer stores about each fleet, for the `orchestra fleet` commands.
+
+A "fleet" is a set of hosts that Orchestra manages over SSH. Its "inventory", the list of its hosts, is saved
+in `fleets/NAME.yaml` beside the client configuration, so that later commands need not name the hosts. The
+client configuration also gets a context of that name, as in a kubeconfig, with the masters' addresses, the
+cluster's CA certificates ("authorities") and an administrator's token.
+"""
 
 import getpass
 import os
@@ -29,18 +35,18 @@ _PEM_END: Final = "-----END CERTIFICATE-----\n"
 
 
 class SavedFleet:
-    """The fleet that a command means: the one that is named, else the current one.
+    """The fleet that a command works on: the one that the user has named, or else the current context's.
 
     `known` are its saved hosts, `given` are those that the command names, and `hosts` are both merged.
-    `are_words` says that the given hosts come from the command line and not from a file. A wrong name, or a
-    fleet without hosts, raises UsageError.
+    `from_arguments` says that the given hosts come from the command line and not from an inventory file. An
+    invalid name, or a fleet without hosts, raises UsageError.
     """
 
     def __init__(self, name: str, given: Inventory, *, are_words: bool) -> None:
         self._folder = Path(config_path(os.environ)).parent / "fleets"
         self.name = name or given.name or self._current()
-        if wrong := dns_subdomain(self.name):
-            raise UsageError(f'the fleet\'s name "{self.name}" is not valid: {wrong}')
+        if problem := dns_subdomain(self.name):
+            raise UsageError(f'the fleet\'s name "{self.name}" is not valid: {problem}')
         self._path = self._folder / f"{self.name}.yaml"
         self.known = load_inventory(self._path).hosts if self._path.exists() else ()
         self.given = given.hosts
@@ -57,14 +63,14 @@ class SavedFleet:
         return current if (self._folder / f"{current}.yaml").exists() else _DEFAULT_NAME
 
     def check_is_same(self) -> None:
-        """Refuses hosts that have nothing in common with the fleet of this name."""
+        """Raises OrchestraError if the command names hosts, and the saved fleet has none of them."""
         if self._are_all_new():
             raise self._other_hosts()
 
     def _are_all_new(self) -> bool:
-        return bool(self.known and self.given) and {*map(key_of, self.known)}.isdisjoint(
-            map(key_of, self.given)
-        )
+        if not (self.known and self.given):
+            return False
+        return {*map(key_of, self.known)}.isdisjoint(map(key_of, self.given))
 
     def _other_hosts(self) -> OrchestraError:
         return OrchestraError(
@@ -73,35 +79,42 @@ class SavedFleet:
         )
 
     async def recognize(self, fleet: Operation, *, are_added: bool) -> None:
-        """Surveys the hosts, and tells them by what is installed there.
+        """Inspects the hosts, and recognizes each by the node name that is installed there.
 
-        A known host that answers at a new address keeps its settings, and its former address is forgotten. A
-        host that is new to this computer, and named by a word, keeps the settings that it runs with.
+        A saved host that answers at a new address keeps its settings, and its former address is forgotten. A
+        host that is new to this computer, and was named on the command line, keeps its installed settings.
+        `are_added` is set by `fleet add`, for which it is normal that all given hosts are new.
         """
         remotes = list(fleet.remotes)
         for each in remotes:
             each.step("checking")
         await fleet.survey()
-        places = former_places([host.name for host in self.hosts], [each.installed.name for each in remotes])
-        if places and not await self._is_own_cluster([remotes[at] for at in places]):
-            places = {}
-        if self._are_all_new() and not places and not are_added:
+        # For each host that has moved: the index at which it answers now, and the index of its saved entry.
+        moved = former_places([host.name for host in self.hosts], [each.installed.name for each in remotes])
+        if moved and not await self._is_own_cluster([remotes[index] for index in moved]):
+            moved = {}
+        if self._are_all_new() and not moved and not are_added:
             raise self._other_hosts()
-        for at, remote in enumerate(remotes):
-            is_new = at >= len(self.known)
-            if at in places:
-                remote.note(f"this is {remote.installed.name}, which was at {remotes[places[at]].label}")
+        for index, remote in enumerate(remotes):
+            # In `hosts`, the saved hosts come first.
+            is_new = index >= len(self.known)
+            if index in moved:
+                remote.note(f"this is {remote.installed.name}, which was at {remotes[moved[index]].label}")
+                # A new entry in an inventory file has its own settings, which replace the saved ones.
                 if self._are_words or not is_new:
-                    remote.host = at_place(self.hosts[places[at]], remote.host)
-            elif at in places.values():
+                    remote.host = at_place(self.hosts[moved[index]], remote.host)
+            elif index in moved.values():
                 fleet.remotes.remove(remote)
             elif is_new and self._are_words:
                 remote.host = with_installed_settings(remote.host, remote.installed)
-        gone = {*places.values()} | places.keys()
-        self.known = tuple(host for at, host in enumerate(self.known) if at not in gone)
+        outdated = {*moved.values()} | moved.keys()
+        self.known = tuple(host for index, host in enumerate(self.known) if index not in outdated)
 
     async def _is_own_cluster(self, remotes: Sequence[Remote]) -> bool:
-        """Whether no master on these hosts has another authority than the context. Names may repeat."""
+        """Whether these hosts belong to this fleet's cluster, as far as their masters' CA certificates show.
+
+        Node names alone do not prove that, because another cluster may use the same ones.
+        """
         trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
         for remote in remotes:
             if MASTER in remote.installed.roles:
@@ -115,7 +128,7 @@ class SavedFleet:
         return True
 
     def check_context_is_free(self) -> None:
-        """Refuses to replace the credentials of another cluster."""
+        """Raises OrchestraError if a new fleet would overwrite another cluster's context of the same name."""
         if not self.known and self.name in load_config().contexts:
             raise OrchestraError(
                 f'another context is named "{self.name}": name this fleet with --context NAME'
@@ -144,17 +157,20 @@ class SavedFleet:
             self._path.unlink()
 
     async def write_context(self, fleet: Operation, *, use: bool) -> str:
-        """Names all masters in the context, and makes an administrator for it unless its own is valid.
+        """Writes the fleet's context with the current masters, and with `use` makes it the current context.
 
-        It returns the name of the administrator.
+        It creates an administrator unless the context has a valid token. Returns the administrator's name.
         """
         control = fleet.control
         context = load_config().contexts.get(self.name, Context())
         authorities = (await control.ask("cluster", "authority")).encode()
-        if not (user := context.token and await control.user_of(context.token)):
+        user = await control.user_of(context.token) if context.token else ""
+        if not user:
             user = _user_name()
-            made = read_value((await control.ask("user", "create", user, "--groups=system:masters")).encode())
-            context = Context("", context.namespace, token=made["contexts"][user]["token"])
+            # The command prints a client configuration for the new user.
+            printed = await control.ask("user", "create", user, "--groups=system:masters")
+            token = read_value(printed.encode())["contexts"][user]["token"]
+            context = Context("", context.namespace, token=token)
         server = ",".join(each.address for each in (await control.members()).values() if each.address)
         config = load_config()
         contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}
@@ -163,7 +179,11 @@ class SavedFleet:
 
 
 def _user_name() -> str:
-    """Returns a new name that says who has launched from which computer, for the day that it is lost."""
+    """Returns a name for a new administrator, such as fleet-ada-thinkpad-3f9c.
+
+    It includes the login and the computer's name, so that the right user can be revoked if the computer is
+    lost.
+    """
     try:
         login = getpass.getuser()
     except (KeyError, OSError):
