@@ -17,13 +17,13 @@ from orchestra.client.contexts import load_config
 from orchestra.client.credentials import of_context
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.changes import Changes, bring
-from orchestra.hosts.fleet.control import Other
+from orchestra.hosts.fleet.changes import RollingChanges, copy_release
+from orchestra.hosts.fleet.control import UnlistedMachine
 from orchestra.hosts.fleet.launch import Launch
-from orchestra.hosts.fleet.operation import Operation
-from orchestra.hosts.fleet.plans import Member, is_older, key_of
-from orchestra.hosts.fleet.proxies import bring_haproxy
-from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.plans import MasterInfo, is_older, target_and_port
+from orchestra.hosts.fleet.proxies import ensure_haproxy
+from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import some
@@ -39,8 +39,10 @@ def _saved(session: Session, words: Sequence[str] = ()) -> SavedFleet:
     return saved
 
 
-def _ended(remotes: Sequence[Remote], advice: str = "mend what is named above, and run this again") -> int:
-    if failed := [each.label for each in remotes if each.failure]:
+def _ended(
+    remotes: Sequence[RemoteHost], advice: str = "mend what is named above, and run this again"
+) -> int:
+    if failed := [each.display_name for each in remotes if each.failure]:
         raise OrchestraError(f"not done on {', '.join(failed)}: {advice}")
     return 0
 
@@ -71,16 +73,18 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         operation(session, saved, changes=not options.dry_run) as fleet,
     ):
         await saved.recognize(fleet, are_added=are_added)
-        bundles = Bundles(options.release, say=fleet.say)
-        in_file = {*map(key_of, saved.given)} if options.filename else set()
-        launch = Launch(fleet, bundles, Changes(fleet, options.settle), restore, in_file)
+        bundles = Bundles(options.release, say=fleet.print_line)
+        in_file = {*map(target_and_port, saved.given)} if options.filename else set()
+        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, in_file)
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
             await launch.describe()
             return _ended(fleet.remotes)
         # A misspelt host must not stay in the fleet.
-        known = {*map(key_of, saved.known)}
-        saved.save([each.host for each in fleet.remotes if not each.failure or key_of(each.host) in known])
+        known = {*map(target_and_port, saved.known)}
+        saved.save(
+            [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
+        )
         await launch.install()
         user = await saved.write_context(fleet, use=True)
         await _tell_others(fleet)
@@ -96,22 +100,24 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     return _ended(fleet.remotes)
 
 
-def _others_text(others: Mapping[str, Other]) -> str:
+def _others_text(others: Mapping[str, UnlistedMachine]) -> str:
     names = [f"{name} ({each.address})" if each.address else name for name, each in others.items()]
     return f"the cluster also has {some(names)}, which this computer's fleet does not name"
 
 
-async def _tell_others(fleet: Operation) -> None:
+async def _tell_others(fleet: FleetOperation) -> None:
     """Warns of the cluster's machines that a command for all hosts leaves out."""
-    if others := await fleet.control.others():
-        fleet.say(f"warning: {_others_text(others)}: `orchestra fleet add USER@HOST...` takes them in")
+    if others := await fleet.cluster.unlisted_machines():
+        fleet.print_line(f"warning: {_others_text(others)}: `orchestra fleet add USER@HOST...` takes them in")
 
 
-async def _survey(fleet: Operation) -> None:
-    await fleet.survey()
+async def _survey(fleet: FleetOperation) -> None:
+    await fleet.inspect()
     for each in fleet.working:
         if each.has_moved:
-            each.note(f"its address is no longer {each.installed.address}: `orchestra fleet up` mends that")
+            each.show_note(
+                f"its address is no longer {each.installed.address}: `orchestra fleet up` mends that"
+            )
 
 
 async def status(session: Session) -> int:
@@ -122,8 +128,8 @@ async def status(session: Session) -> int:
         members = {}
         nodes = {}
         try:
-            members = await fleet.control.members()
-            nodes = {node.metadata.name: node for node in await fleet.control.objects("nodes")}
+            members = await fleet.cluster.get_members()
+            nodes = await fleet.cluster.get_nodes()
         except OrchestraError as error:
             session.warn(f"error: {error}")
     rows = [_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
@@ -136,7 +142,9 @@ async def status(session: Session) -> int:
     return int(any(row[-1] != "ok" for row in rows))
 
 
-def _health(member: Member | None, node: "core.Node | None", roles: Collection[str]) -> tuple[str, str, bool]:
+def _health(
+    member: MasterInfo | None, node: "core.Node | None", roles: Collection[str]
+) -> tuple[str, str, bool]:
     """Returns the cells MASTER and NODE of a machine that is to have these roles, and whether it is well."""
     master, agent = ("Unknown" if role in roles else "<none>" for role in (MASTER, AGENT))
     if member is not None:
@@ -147,7 +155,7 @@ def _health(member: Member | None, node: "core.Node | None", roles: Collection[s
     return master, agent + ",SchedulingDisabled" * (node is not None and node.spec.unschedulable), is_well
 
 
-def _row(remote: Remote, member: Member | None, node: "core.Node | None") -> list[str]:
+def _row(remote: RemoteHost, member: MasterInfo | None, node: "core.Node | None") -> list[str]:
     master, agent, is_well = _health(member, node, remote.host.roles)
     faults = {
         "unreachable": remote.failure,
@@ -157,15 +165,15 @@ def _row(remote: Remote, member: Member | None, node: "core.Node | None") -> lis
         "unhealthy": not is_well,
     }
     state = next((name for name, holds in faults.items() if holds), "ok")
-    return [remote.label, remote.name, remote.installed.release or "<none>", master, agent, state]
+    return [remote.display_name, remote.name, remote.installed.release or "<none>", master, agent, state]
 
 
 async def upgrade(session: Session) -> int:
     """Takes hosts to another release."""
     options = session.options
-    targets = dict[Remote, str]()
+    targets = dict[RemoteHost, str]()
 
-    async def prepare(bundles: Bundles, release: str, remote: Remote) -> None:
+    async def prepare(bundles: Bundles, release: str, remote: RemoteHost) -> None:
         if not remote.installed.roles or not remote.installed.release:
             raise OrchestraError("it is not installed: run `orchestra fleet up`")
         if not options.to and is_older(release, remote.installed.release):
@@ -173,21 +181,21 @@ async def upgrade(session: Session) -> int:
                 f"it runs {remote.installed.release}, and this computer the older {release}: upgrade this "
                 "computer, or name the older release with --to"
             )
-        await bring_haproxy(bundles, remote, dry_run=options.dry_run)
+        await ensure_haproxy(bundles, remote, dry_run=options.dry_run)
         if remote.installed.release == release and not remote.installed.fallback:
-            remote.step(f"runs {release} already")
+            remote.show_step(f"runs {release} already")
         elif options.dry_run:
-            remote.step(f"would go from {remote.installed.release} to {release}")
+            remote.show_step(f"would go from {remote.installed.release} to {release}")
         else:
-            targets[remote] = await bring(bundles, remote)
-            remote.step("waits for its turn")
+            targets[remote] = await copy_release(bundles, remote)
+            remote.show_step("waits for its turn")
 
     async with operation(session, _saved(session), changes=not options.dry_run) as fleet:
         await _survey(fleet)
-        remotes = fleet.named(session.words)
-        bundles = Bundles(options.to, say=fleet.say)
-        await fleet.each(remotes, partial(prepare, bundles, await bundles.release()))
-        await Changes(fleet, options.settle, options.drain, options.force).upgrade(targets)
+        remotes = fleet.select_hosts(session.words)
+        bundles = Bundles(options.to, say=fleet.print_line)
+        await fleet.run_on_each(remotes, partial(prepare, bundles, await bundles.release()))
+        await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(targets)
         if not session.words and len(fleet.working) == len(fleet.remotes):
             await _tell_others(fleet)
     return _ended(remotes, "`orchestra fleet status` shows the release of each host")
@@ -200,8 +208,8 @@ async def reboot(session: Session) -> int:
         raise UsageError("name the hosts to reboot, or use --all")
     async with operation(session, _saved(session)) as fleet:
         await _survey(fleet)
-        remotes = fleet.named(session.words)
-        await Changes(fleet, options.settle, force=options.force).reboot(remotes)
+        remotes = fleet.select_hosts(session.words)
+        await RollingChanges(fleet, options.settle, force=options.force).reboot(remotes)
         if options.all and len(fleet.working) == len(fleet.remotes):
             await _tell_others(fleet)
     return _ended(remotes)
@@ -215,19 +223,19 @@ async def remove(session: Session) -> int:
     saved = _saved(session)
     async with operation(session, saved) as fleet:
         await _survey(fleet)
-        remotes = fleet.named(session.words)
+        remotes = fleet.select_hosts(session.words)
         if not options.force:
             _ended(remotes, "if a host is gone for good, add --force")
         for remote in sorted(remotes, key=lambda each: not each.failure):
             is_away, remote.failure = bool(remote.failure), ""
             work = partial(
                 removal.remove,
-                fleet.control,
+                fleet.cluster,
                 is_away=is_away,
                 force=options.force,
                 delete_data=options.delete_data,
             )
-            if not await fleet.one(remote, work):
+            if not await fleet.run_on(remote, work):
                 break
             fleet.remotes.remove(remote)
             if saved.known:
@@ -253,7 +261,7 @@ async def reset(session: Session) -> int:
     async with operation(session, saved) as fleet:
         await _survey(fleet)
         await _check_whole(fleet, force=options.force)
-        await fleet.each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
+        await fleet.run_on_each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
         if saved.known:
             saved.save([each.host for each in fleet.remotes if each.failure])
     if saved.known and saved.name not in load_config().contexts:
@@ -261,14 +269,14 @@ async def reset(session: Session) -> int:
     return _ended(fleet.remotes)
 
 
-async def _check_whole(fleet: Operation, *, force: bool) -> None:
+async def _check_whole(fleet: FleetOperation, *, force: bool) -> None:
     """Refuses to uninstall only a part of a cluster, unless `force` says so."""
     if not any(each.installed.roles for each in fleet.working):
         return
     try:
-        others = await fleet.control.others()
+        others = await fleet.cluster.unlisted_machines()
     except OrchestraError as error:
-        fleet.say(f"warning: the cluster may have more machines, on which Orchestra stays: {error}")
+        fleet.print_line(f"warning: the cluster may have more machines, on which Orchestra stays: {error}")
         return
     if others and not force:
         raise OrchestraError(
@@ -276,7 +284,7 @@ async def _check_whole(fleet: Operation, *, force: bool) -> None:
             "or add --force to leave Orchestra on them"
         )
     if others:
-        fleet.say(f"warning: Orchestra stays on {some(list(others))}")
+        fleet.print_line(f"warning: Orchestra stays on {some(list(others))}")
 
 
 async def run(session: Session) -> int:
@@ -285,14 +293,16 @@ async def run(session: Session) -> int:
         raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
     script = session.trailing[0] if len(session.trailing) == 1 else shlex.join(session.trailing)
 
-    async def work(remote: Remote) -> None:
-        found = await remote.shell.run(script, root=session.options.sudo, seconds=remote.seconds, check=False)
-        remote.note(found.out)
-        remote.note(found.err)
+    async def work(remote: RemoteHost) -> None:
+        found = await remote.shell.run(
+            script, root=session.options.sudo, seconds=remote.timeout_seconds, check=False
+        )
+        remote.show_note(found.out)
+        remote.show_note(found.err)
         if found.code:
             raise OrchestraError(f"exit code {found.code}")
 
     async with operation(session, _saved(session), changes=False) as fleet:
-        remotes = fleet.named(session.words)
-        await fleet.each(remotes, work)
+        remotes = fleet.select_hosts(session.words)
+        await fleet.run_on_each(remotes, work)
     return int(any(each.failure for each in remotes))

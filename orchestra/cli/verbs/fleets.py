@@ -16,10 +16,10 @@ from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, load_inventory, parse_hosts
 from orchestra.hosts.fleet.labels import agent_flags
-from orchestra.hosts.fleet.operation import Operation
-from orchestra.hosts.fleet.plans import OWN_FLAGS
-from orchestra.hosts.fleet.progress import Progress
-from orchestra.hosts.fleet.restoring import Restore
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.plans import MANAGED_FLAGS
+from orchestra.hosts.fleet.progress import FleetProgress
+from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -43,17 +43,19 @@ def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str
     else:
         hosts = parse_hosts(words) if words else ()
         given = Inventory("", tuple(replace(host, roles=frozenset(roles)) for host in hosts))
-    saved = SavedFleet(options.context, given, are_words=bool(words))
+    saved = SavedFleet(options.context, given, from_arguments=bool(words))
     for host in given.hosts:
         _check_settings(host)
     return saved
 
 
 @asynccontextmanager
-async def operation(session: Session, saved: SavedFleet, *, changes: bool = True) -> AsyncIterator[Operation]:
+async def operation(
+    session: Session, saved: SavedFleet, *, changes: bool = True
+) -> AsyncIterator[FleetOperation]:
     """Connects to the fleet's hosts as the flags say. Only one command at a time changes a fleet."""
     options = session.options
-    progress = Progress(session.out)
+    progress = FleetProgress(session.out)
 
     def password(prompt: str) -> str:
         with progress.paused():
@@ -64,11 +66,11 @@ async def operation(session: Session, saved: SavedFleet, *, changes: bool = True
     ask = (lambda _: piped) if piped else password if is_terminal(0) else None
     with saved.locked() if changes else nullcontext():
         async with Ssh(options.ssh_config, ask) as ssh:
-            yield Operation(saved.hosts, ssh, progress, options.timeout)
+            yield FleetOperation(saved.hosts, ssh, progress, options.timeout)
 
 
 @asynccontextmanager
-async def backup_to_restore(session: Session) -> AsyncIterator[Restore | None]:
+async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | None]:
     """Fetches and checks the backup of --restore with its keys, before any host is touched."""
     options = session.options
     if not (text := getattr(options, "restore", "")):
@@ -85,7 +87,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[Restore | None]:
         if restored_keys(store_of(file), keys) is None:
             raise OrchestraError(f"{text}: is of an open cluster, and a fleet is secure: restore it by hand")
         assert keys is not None
-        yield Restore(file, keys, tell_contents(session, file).volumes.held > 0)
+        yield FleetRestore(file, keys, tell_contents(session, file).volumes.held > 0)
 
 
 def _check_settings(host: Host) -> None:
@@ -95,7 +97,7 @@ def _check_settings(host: Host) -> None:
     ):
         where = f"the {role} of {host.target}"
         check_values(flags, settings, where)
-        if own := [flag for flag in OWN_FLAGS[role] if flag in settings]:
+        if own := [flag for flag in MANAGED_FLAGS[role] if flag in settings]:
             raise UsageError(f'{where}: a fleet decides "{own[0]}" itself: take it out of the inventory')
         if not str(settings.get("data-dir", "/")).startswith("/"):
             raise UsageError(f'{where}: "data-dir" must begin with /')

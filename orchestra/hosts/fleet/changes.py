@@ -16,32 +16,32 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Settings
-from orchestra.hosts.fleet.remote import Remote, until
+from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 
 
-async def bring(bundles: Bundles, remote: Remote) -> str:
+async def copy_release(bundles: Bundles, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
     Raises: OrchestraError.
     """
     release = await bundles.release()
-    remote.step(f"copying {release}")
+    remote.show_step(f"copying {release}")
     await releases.unpack(remote.shell, await bundles.for_host(remote.facts))
     return release
 
 
 @dataclass
-class Changes:
+class RollingChanges:
     """Changes hosts one at a time, and checks each host's health before it goes on to the next.
 
     All methods raise OrchestraError.
     """
 
-    fleet: Operation
+    fleet: FleetOperation
     # How long a changed host must keep running to count as healthy.
     settle_seconds: float
     # Whether a host is drained before its services restart. A reboot always drains it.
@@ -52,58 +52,60 @@ class Changes:
     # undrainable.
     _was_unhealthy: bool = False
 
-    async def upgrade(self, targets: Mapping[Remote, str]) -> None:
+    async def upgrade(self, targets: Mapping[RemoteHost, str]) -> None:
         """Switches each host to the release that `targets` names for it, which has been copied there.
 
         If a host is not healthy with the new release, the hosts upgraded before it are rolled back too.
         """
         fleet = self.fleet
         # Each upgraded host, with the release that it ran before.
-        done = list[tuple[Remote, str]]()
-        for remote in await fleet.in_turn(targets):
+        upgraded = list[tuple[RemoteHost, str]]()
+        for remote in await fleet.in_restart_order(targets):
             # If an earlier upgrade was interrupted, the last release known to be healthy is the fallback.
-            former = remote.installed.fallback or remote.installed.release
-            if await fleet.one(remote, partial(self.apply, release=targets[remote])):
-                done.append((remote, former))
+            former_release = remote.installed.fallback or remote.installed.release
+            if await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
+                upgraded.append((remote, former_release))
                 continue
             if self._was_unhealthy:
-                for earlier, release in reversed(done):
-                    await fleet.one(earlier, partial(self.apply, release=release))
+                for earlier, release in reversed(upgraded):
+                    await fleet.run_on(earlier, partial(self.apply, release=release))
             return
-        await fleet.each(targets, lambda each: releases.prune(each.shell))
+        await fleet.run_on_each(targets, lambda each: releases.prune(each.shell))
 
-    async def apply(self, remote: Remote, release: str = "", settings: Mapping[str, Settings] = {}) -> None:
+    async def apply(
+        self, remote: RemoteHost, release: str = "", settings: Mapping[str, Settings] = {}
+    ) -> None:
         """Restarts a host's services with another release or other settings, and rolls back on failure.
 
         An empty `release` keeps the current one. `settings` has the new settings by role. If it is not empty,
         only those roles restart.
         """
-        control = self.fleet.control
+        cluster = self.fleet.cluster
         before = remote.installed
-        former = before.fallback or before.release
+        former_release = before.fallback or before.release
         release = release or before.release
-        async with control.drained(remote, force=self.force) if self.drain else nullcontext():
+        async with cluster.drained(remote, force=self.force) if self.drain else nullcontext():
             if MASTER in before.roles:
-                await control.check_may_stop(remote.name)
-            ready = await self._ready_pods(remote)
+                await cluster.check_may_stop(remote.name)
+            ready_pods = await self._ready_pods(remote)
             # The host records the release to roll back to, in case this command is interrupted.
-            await remote.set_fallback(former)
+            await remote.set_fallback(former_release)
             try:
                 await self._restart(remote, release, settings or before.settings)
-                await self._check(remote, ready)
+                await self._check_health(remote, ready_pods)
             except Unreachable:
                 raise
             except OrchestraError as error:
                 self._was_unhealthy = True
-                remote.note(f"is not healthy: {error}")
-                await self._restart(remote, former, before.settings)
+                remote.show_note(f"is not healthy: {error}")
+                await self._restart(remote, former_release, before.settings)
                 await remote.set_fallback("")
                 settings_too = " and its former settings" if settings else ""
-                raise OrchestraError(f"it is back on {former}{settings_too}") from error
+                raise OrchestraError(f"it is back on {former_release}{settings_too}") from error
             await remote.set_fallback("")
-        remote.step(f"runs {release}")
+        remote.show_step(f"runs {release}")
 
-    async def _restart(self, remote: Remote, release: str, settings: Mapping[str, Settings]) -> None:
+    async def _restart(self, remote: RemoteHost, release: str, settings: Mapping[str, Settings]) -> None:
         if release != remote.installed.release:
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
@@ -111,51 +113,53 @@ class Changes:
             if role_settings != remote.installed.settings[role]:
                 await remote.configure(role, role_settings)
         for role in settings:
-            remote.step(f"restarting its {role} with {release}")
+            remote.show_step(f"restarting its {role} with {release}")
             await remote.restart(role)
-            await self.fleet.control.until_in_cluster(remote.name, role)
+            await self.fleet.cluster.wait_until_in_cluster(remote.name, role)
 
-    async def _ready_pods(self, remote: Remote) -> set[str]:
-        return {pod for pod, is_ready in (await self.fleet.control.pods(remote.name)).items() if is_ready}
+    async def _ready_pods(self, remote: RemoteHost) -> set[str]:
+        return {
+            pod for pod, is_ready in (await self.fleet.cluster.pod_readiness(remote.name)).items() if is_ready
+        }
 
-    async def _check(self, remote: Remote, ready: Collection[str]) -> None:
+    async def _check_health(self, remote: RemoteHost, ready_pods: Collection[str]) -> None:
         """Raises OrchestraError unless a changed host is healthy.
 
         Its node must run a test pod, and its services must keep their process ids for `settle_seconds`. The
-        pods in `ready`, which were ready before the change, must be ready again or be deleted.
+        pods in `ready_pods`, which were ready before the change, must be ready again or be deleted.
         """
-        control = self.fleet.control
-        remote.step("checking its health")
+        cluster = self.fleet.cluster
+        remote.show_step("checking its health")
         pids = {role: await remote.pid(role) for role in remote.installed.roles}
         if AGENT in pids:
-            await control.try_pod(remote.name)
+            await cluster.run_test_pod(remote.name)
         await asyncio.sleep(self.settle_seconds)
 
         async def why_not() -> str:
-            pods = await control.pods(remote.name) if ready else {}
-            return next((f"the pod {pod} is not ready" for pod in ready if not pods.get(pod, True)), "")
+            pods = await cluster.pod_readiness(remote.name) if ready_pods else {}
+            return next((f"the pod {pod} is not ready" for pod in ready_pods if not pods.get(pod, True)), "")
 
-        await until(why_not, remote.seconds)
+        await poll_until_ok(why_not, remote.timeout_seconds)
         for role, pid in pids.items():
             if not pid or await remote.pid(role) != pid:
                 raise OrchestraError(f"its {role} has crashed: there, run `orchestra service logs {role}`")
 
-    async def reboot(self, remotes: Sequence[Remote]) -> None:
+    async def reboot(self, remotes: Sequence[RemoteHost]) -> None:
         """Reboots hosts one at a time, and stops at the first one that does not come back healthy."""
-        for remote in await self.fleet.in_turn(remotes):
-            if not await self.fleet.one(remote, self._reboot):
+        for remote in await self.fleet.in_restart_order(remotes):
+            if not await self.fleet.run_on(remote, self._reboot):
                 return
 
-    async def _reboot(self, remote: Remote) -> None:
-        control = self.fleet.control
-        ready = await self._ready_pods(remote)
-        async with control.drained(remote, force=self.force):
-            await control.check_may_stop(remote.name)
+    async def _reboot(self, remote: RemoteHost) -> None:
+        cluster = self.fleet.cluster
+        ready_pods = await self._ready_pods(remote)
+        async with cluster.drained(remote, force=self.force):
+            await cluster.check_may_stop(remote.name)
             await remote.reboot()
             for role in remote.installed.roles:
-                await control.until_in_cluster(remote.name, role)
+                await cluster.wait_until_in_cluster(remote.name, role)
             # The node's Ready condition may date from before the reboot, so only a pod proves that it works.
             if AGENT in remote.installed.roles:
-                await control.try_pod(remote.name)
-        await self._check(remote, ready)
-        remote.step("rebooted")
+                await cluster.run_test_pod(remote.name)
+        await self._check_health(remote, ready_pods)
+        remote.show_step("rebooted")

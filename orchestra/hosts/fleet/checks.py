@@ -39,11 +39,11 @@ from orchestra.objects.names import dns_subdomain
 # The free disk space that installing Orchestra needs.
 _RELEASE_BYTES: Final = 150 * MIB
 # The oldest Python that runs the program `probe.py`.
-_PROBE_PYTHON: Final = (3, 6)
+_PROBE_PYTHON_MIN: Final = (3, 6)
 
 
 @dataclass(frozen=True)
-class Candidate:
+class CandidateHost:
     """A host to be examined, with the name, the address and the roles that it is to get."""
 
     shell: Shell
@@ -60,7 +60,7 @@ def _flags(shell: Shell) -> dict[str, Mapping[str, object]]:
     return {MASTER: shell.host.master, AGENT: shell.host.agent}
 
 
-async def gather(shell: Shell) -> MachineFacts:
+async def gather_facts(shell: Shell) -> MachineFacts:
     """Runs the fact-collecting script on a host, and returns the host's facts. Raises: OrchestraError."""
     # This command also opens the connection. Otherwise the time for that would widen the interval in which
     # the host's clock is read.
@@ -71,9 +71,9 @@ async def gather(shell: Shell) -> MachineFacts:
     return parse_facts(result.out, started_at, time.time())
 
 
-async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
+async def examine_hosts(candidates: Sequence[CandidateHost]) -> list[list[Finding]]:
     """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts."""
-    peers = [
+    hosts = [
         ExaminedHost(
             each.name,
             each.address,
@@ -82,26 +82,26 @@ async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
         )
         for each in candidates
     ]
-    found = [[*obstacles(peer), *host_findings(peer.facts, peer.purpose)] for peer in peers]
-    for at, finding in (*between_hosts_findings(peers), *await _Trial(candidates, peers).findings()):
-        found[at].append(finding)
+    found = [[*installation_findings(host), *host_findings(host.facts, host.purpose)] for host in hosts]
+    for index, finding in (*between_hosts_findings(hosts), *await _PortTest(candidates, hosts).findings()):
+        found[index].append(finding)
     return [worst_first(each) for each in found]
 
 
-def obstacles(peer: ExaminedHost) -> Iterator[Finding]:
+def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
     """Yields the problems that keep Orchestra from being installed on a host."""
     # The validator returns an error message, which is empty for a valid name.
-    if dns_subdomain(peer.name):
+    if dns_subdomain(host.name):
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
-        yield Finding(f'"{peer.name}" cannot be the name of a node', remedy, is_fatal=True)
-    facts = peer.facts
+        yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
+    facts = host.facts
     if facts.python_version < OLDEST and not can_bring(facts.user_arch, facts.libc, facts.libc_version):
         reason = f"Python {dotted(facts.python_version)} is too old" if facts.python else "Python is missing"
         libc = f"{facts.libc} {dotted(facts.libc_version)}" if facts.libc else "an unknown C library"
         problem = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
         yield Finding(problem, f"install Python {dotted(OLDEST)} or newer on the host", is_fatal=True)
     disk = facts.disks.get(INSTALL_DIR)
-    if disk is None or peer.purpose.installed:
+    if disk is None or host.purpose.installed:
         return
     if finding := unwritable_disk_finding(disk, _RELEASE_BYTES):
         yield finding
@@ -110,16 +110,16 @@ def obstacles(peer: ExaminedHost) -> Iterator[Finding]:
         yield Finding(problem, f"mount {disk.mount} without `noexec`", is_fatal=True)
 
 
-class _Trial:
+class _PortTest:
     """Finds blocked ports by sending real packets between the hosts.
 
     It runs the program `probe.py` on each host at most three times: to listen, to dial the other hosts, and
     to stop listening. Hosts are identified by their index in the list of candidates.
     """
 
-    def __init__(self, candidates: Sequence[Candidate], peers: Sequence[ExaminedHost]) -> None:
+    def __init__(self, candidates: Sequence[CandidateHost], hosts: Sequence[ExaminedHost]) -> None:
         self._candidates = candidates
-        self._peers = peers
+        self._hosts = hosts
         # This token and a host's index identify that host's listener.
         self._token = f"orchestra-probe-{secrets.token_hex(8)}"
         # The ports that each host's listener has bound.
@@ -127,28 +127,28 @@ class _Trial:
         # The sender's result for each path that was dialed: "open", "refused" or "lost".
         self._outcomes: dict[ProbePath, str] = {}
         # The hosts whose listener has received no UDP datagram.
-        self._deaf: set[int] = set()
+        self._without_datagram: set[int] = set()
         # The hosts that could not be tested, each with the reason.
-        self._untried: dict[int, str] = {}
+        self._untested: dict[int, str] = {}
 
     async def findings(self) -> list[tuple[int, Finding]]:
         """Runs the test. Returns its findings, each with the index of its host."""
-        paths = paths_to_probe(self._peers)
+        paths = paths_to_probe(self._hosts)
         try:
             await asyncio.gather(*map(self._listen, {path.target for path in paths}))
             by_source = defaultdict(list)
             for path in paths:
                 if path.port != VXLAN_PORT or self._has_listener(path):
                     by_source[path.source].append(path)
-            await asyncio.gather(*(self._dial(at, outgoing) for at, outgoing in by_source.items()))
+            await asyncio.gather(*(self._dial(index, outgoing) for index, outgoing in by_source.items()))
         finally:
             await asyncio.gather(*map(self._stop, list(self._listening)))
-        found = list(blocked_port_findings(self._peers, filter(self._is_blocked, paths)))
-        for at, why in self._untried.items():
-            purpose = self._peers[at].purpose
+        found = list(blocked_port_findings(self._hosts, filter(self._is_blocked, paths)))
+        for index, why in self._untested.items():
+            purpose = self._hosts[index].purpose
             ports = f"{purpose.api_port}, {purpose.peer_port} and {VXLAN_PORT}"
             remedy = f"see that hosts reach each other at {ports}"
-            found.append((at, Finding(f"its firewall was not tried: {why}", remedy, is_fatal=False)))
+            found.append((index, Finding(f"its firewall was not tried: {why}", remedy, is_fatal=False)))
         return found
 
     def _has_listener(self, path: ProbePath) -> bool:
@@ -159,49 +159,51 @@ class _Trial:
         if path.port == VXLAN_PORT:
             # Only the receiver knows whether a datagram has arrived. The sender may miss the reply if that is
             # late, or is dropped, which would not affect VXLAN.
-            return outcome != "open" and path.target in self._deaf
+            return outcome != "open" and path.target in self._without_datagram
         # Without a listener, a refused connection is normal and does not indicate a firewall.
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
 
-    async def _listen(self, at: int) -> None:
+    async def _listen(self, index: int) -> None:
         # The ports of an installed role are not bound, because its own process may bind them at any moment.
-        if ports := self._peers[at].purpose.ports_to_be_bound:
+        if ports := self._hosts[index].purpose.ports_to_be_bound:
             # The listener is recorded before it starts, so that an interrupted run stops it too.
-            self._listening[at] = []
-            bound = await self._step(at, "listen", [(port.protocol, port.number) for port in ports]) or ()
-            self._listening[at] = [port for port, is_bound in zip(ports, bound, strict=False) if is_bound]
+            self._listening[index] = []
+            bound = (
+                await self._run_probe(index, "listen", [(port.protocol, port.number) for port in ports]) or ()
+            )
+            self._listening[index] = [port for port, is_bound in zip(ports, bound, strict=False) if is_bound]
 
-    async def _dial(self, at: int, paths: Sequence[ProbePath]) -> None:
+    async def _dial(self, index: int, paths: Sequence[ProbePath]) -> None:
         targets = [
-            (port.protocol, self._peers[target].address, port.number, f"{self._token}-{target}")
+            (port.protocol, self._hosts[target].address, port.number, f"{self._token}-{target}")
             for _, target, port in paths
         ]
-        self._outcomes.update(zip(paths, await self._step(at, "dial", targets) or (), strict=False))
+        self._outcomes.update(zip(paths, await self._run_probe(index, "dial", targets) or (), strict=False))
 
-    async def _stop(self, at: int) -> None:
-        has_received = await self._step(at, "stop", None)
+    async def _stop(self, index: int) -> None:
+        has_received = await self._run_probe(index, "stop", None)
         if has_received is None:
             # The listener has timed out and exited, or the step has failed and has recorded its own reason.
-            del self._listening[at]
-            self._untried.setdefault(at, "the other hosts took too long")
+            del self._listening[index]
+            self._untested.setdefault(index, "the other hosts took too long")
         elif not has_received:
-            self._deaf.add(at)
+            self._without_datagram.add(index)
 
-    async def _step(self, at: int, step: str, step_input: object) -> Any:
+    async def _run_probe(self, index: int, step: str, step_input: object) -> Any:
         """Runs one step of `probe.py` on a host, and returns its result as parsed JSON.
 
         Returns None if the host cannot run it, because one such host must not hide the others' problems.
         """
-        host = self._candidates[at]
-        has_python = host.facts.python_version >= _PROBE_PYTHON
-        if not (has_python or host.installed):
-            self._untried[at] = "the test needs Python on the host"
+        candidate = self._candidates[index]
+        has_python = candidate.facts.python_version >= _PROBE_PYTHON_MIN
+        if not (has_python or candidate.installed):
+            self._untested[index] = "the test needs Python on the host"
             return None
-        python = host.facts.python if has_python else f"{CURRENT}/bin/python"
-        line = (python, "-IS", "-", step, f"{self._token}-{at}", json.dumps(step_input))
+        python = candidate.facts.python if has_python else f"{CURRENT}/bin/python"
+        command = (python, "-IS", "-", step, f"{self._token}-{index}", json.dumps(step_input))
         try:
-            result = await host.shell.run('exec "$@"', *line, stdin=inspect.getsource(probe).encode())
+            result = await candidate.shell.run('exec "$@"', *command, stdin=inspect.getsource(probe).encode())
             return json.loads(result.out.strip().rpartition("\n")[2])
         except (OrchestraError, ValueError) as error:
-            self._untried.setdefault(at, str(error))
+            self._untested.setdefault(index, str(error))
             return None

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.plans import Member, other_masters_away
-from orchestra.hosts.fleet.remote import Remote, until
+from orchestra.hosts.fleet.plans import MasterInfo, masters_blocking_stop
+from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
 # sshd allows ten sessions on a connection, and a small master has little memory to spare.
 _COMMANDS_AT_ONCE: Final = 4
 # A newly elected leader may list running masters as unreachable, but for no longer than this.
-_ELECTION_S: Final = 15.0
+_ELECTION_SECONDS: Final = 15.0
 
 
-class Other(NamedTuple):
+class UnlistedMachine(NamedTuple):
     """A machine of the cluster that the fleet's inventory does not name."""
 
     # Its master, and its Node object. At least one of the two is set.
-    member: Member | None
+    member: MasterInfo | None
     node: "core.Node | None"
 
     @property
@@ -48,76 +48,76 @@ class Other(NamedTuple):
         return ""
 
 
-class Control:
+class SshClusterClient:
     """A client of the cluster that works over SSH. All methods raise OrchestraError.
 
     `remotes` are the fleet's hosts, and `timeout_seconds` limits each wait.
     """
 
-    def __init__(self, remotes: Sequence[Remote], timeout_seconds: float) -> None:
+    def __init__(self, remotes: Sequence[RemoteHost], timeout_seconds: float) -> None:
         self._remotes = remotes
-        self._seconds = timeout_seconds
+        self._timeout_seconds = timeout_seconds
         # The host that is tried first: the one that has answered last, or the leader's.
-        self._last: Remote | None = None
-        self._turns = asyncio.Semaphore(_COMMANDS_AT_ONCE)
+        self._preferred: RemoteHost | None = None
+        self._slots = asyncio.Semaphore(_COMMANDS_AT_ONCE)
 
-    def masters(self) -> list[Remote]:
+    def master_hosts(self) -> list[RemoteHost]:
         """Returns the hosts whose master has joined, in the order in which to try them."""
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
-        return sorted(found, key=lambda each: (each is not self._last, bool(each.failure)))
+        return sorted(found, key=lambda each: (each is not self._preferred, bool(each.failure)))
 
-    async def ask(self, *words: str, stdin: bytes = b"") -> str:
+    async def run(self, *arguments: str, stdin: bytes = b"") -> str:
         """Runs `orchestra` with these arguments on the first host whose master runs. Returns its output."""
         why = "no master's host is reachable"
-        async with self._turns:
-            for master in self.masters():
+        async with self._slots:
+            for master in self.master_hosts():
                 try:
-                    found = await master.orchestra(*words, stdin=stdin)
+                    found = await master.run_orchestra(*arguments, stdin=stdin)
                 except Unreachable as error:
-                    why = f"{master.label}: {error}"
+                    why = f"{master.display_name}: {error}"
                 except CommandFailed:
                     # If this master runs, the error is the cluster's answer, and another host would repeat
                     # it.
                     if await master.pid(MASTER):
                         raise
-                    why = f"the master of {master.label} does not run: `orchestra fleet up` starts it"
+                    why = f"the master of {master.display_name} does not run: `orchestra fleet up` starts it"
                 else:
-                    self._last = master
+                    self._preferred = master
                     return found.out
         raise OrchestraError(why)
 
-    async def objects(self, kind: Kind[ObjectT], *words: str) -> list[ObjectT]:
+    async def get_objects(self, kind: Kind[ObjectT], *arguments: str) -> list[ObjectT]:
         """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""
-        items = json.loads(await self.ask("get", kind.plural, *words, "-o", "json"))["items"]
+        items = json.loads(await self.run("get", kind.plural, *arguments, "-o", "json"))["items"]
         objects = (from_manifest(item, strict=False)[0] for item in items)
         return [obj for obj in objects if isinstance(obj, kind.message)]
 
-    async def nodes(self) -> "dict[str, core.Node]":
+    async def get_nodes(self) -> "dict[str, core.Node]":
         """Returns all nodes by name."""
-        return {node.metadata.name: node for node in await self.objects(NODE)}
+        return {node.metadata.name: node for node in await self.get_objects(NODE)}
 
-    async def node(self, name: str) -> "core.Node | None":
+    async def get_node(self, name: str) -> "core.Node | None":
         """Returns the node of this name, or None if there is none."""
-        return next(iter(await self.objects(NODE, f"--field-selector=metadata.name={name}")), None)
+        return next(iter(await self.get_objects(NODE, f"--field-selector=metadata.name={name}")), None)
 
-    async def members(self) -> dict[str, Member]:
+    async def get_members(self) -> dict[str, MasterInfo]:
         """Returns the masters by name.
 
         It asks the leader's host if the fleet has it, since only the leader knows which masters are down.
         """
-        members = await self._members()
+        members = await self._list_members()
         leaders = [name for name, member in members.items() if member.role == "leader"]
-        leader = next((each for each in self.masters() if each.name in leaders), self._last)
-        if leader is self._last:
+        leader = next((each for each in self.master_hosts() if each.name in leaders), self._preferred)
+        if leader is self._preferred:
             return members
-        self._last = leader
-        return await self._members()
+        self._preferred = leader
+        return await self._list_members()
 
-    async def _members(self) -> dict[str, Member]:
-        listed = json.loads(await self.ask("member", "list", "-o", "json"))["members"]
+    async def _list_members(self) -> dict[str, MasterInfo]:
+        listed = json.loads(await self.run("member", "list", "-o", "json"))["members"]
         # A master that was added and has never started has no name yet.
         return {
-            each["name"] or each["id"]: Member(each["status"], each["role"], each["apiAddress"])
+            each["name"] or each["id"]: MasterInfo(each["status"], each["role"], each["apiAddress"])
             for each in listed
         }
 
@@ -125,72 +125,73 @@ class Control:
         """Raises OrchestraError if stopping this host would leave two masters down at once."""
 
         async def why_not() -> str:
-            down = ", ".join(other_masters_away(name, await self.members()))
+            down = ", ".join(masters_blocking_stop(name, await self.get_members()))
             return f"its master has to keep running, since that of {down} is still away" if down else ""
 
-        await until(why_not, min(self._seconds, _ELECTION_S))
+        await poll_until_ok(why_not, min(self._timeout_seconds, _ELECTION_SECONDS))
 
-    async def until_in_cluster(self, name: str, role: str) -> None:
+    async def wait_until_in_cluster(self, name: str, role: str) -> None:
         """Waits until a host's master is a running voter, or its node is Ready, depending on `role`."""
 
         async def why_not() -> str:
             try:
                 if role == AGENT:
-                    node = await self.node(name)
+                    node = await self.get_node(name)
                     return "" if node is not None and is_ready(node) else "its node is not ready"
-                member = (await self.members()).get(name, Member("missing", "member"))
+                member = (await self.get_members()).get(name, MasterInfo("missing", "member"))
             except OrchestraError as error:
                 return f"the cluster does not answer ({error})"
             return "" if member.is_healthy else f"its master is still {member.status} as a {member.role}"
 
-        await until(why_not, self._seconds)
+        await poll_until_ok(why_not, self._timeout_seconds)
 
     async def is_connected(self, name: str) -> bool:
         """Whether a node's agent is connected now. The Ready condition may predate a restart or a restore."""
         # The masters forward this command to the agent, so it succeeds only if the agent is connected.
         try:
-            await self.ask("image", "ls", f"--node={name}")
+            await self.run("image", "ls", f"--node={name}")
         except CommandFailed as error:
             if "not connected" not in str(error):
                 raise
             return False
         return True
 
-    async def until_connected(self, name: str) -> None:
+    async def wait_until_connected(self, name: str) -> None:
         """Waits until a node is ready, and its agent answers."""
 
         async def why_not() -> str:
             return "" if await self.is_connected(name) else "its agent has not reached the masters"
 
-        await self.until_in_cluster(name, AGENT)
-        await until(why_not, self._seconds)
+        await self.wait_until_in_cluster(name, AGENT)
+        await poll_until_ok(why_not, self._timeout_seconds)
 
-    async def others(self) -> dict[str, Other]:
+    async def unlisted_machines(self) -> dict[str, UnlistedMachine]:
         """Returns the cluster's masters and nodes that are not among the fleet's hosts, by name."""
-        nodes = await self.nodes()
-        members = await self.members()
+        nodes = await self.get_nodes()
+        members = await self.get_members()
         names = {each.name for each in self._remotes}
         return {
-            name: Other(members.get(name), nodes.get(name)) for name in sorted({*members, *nodes} - names)
+            name: UnlistedMachine(members.get(name), nodes.get(name))
+            for name in sorted({*members, *nodes} - names)
         }
 
-    async def user_of(self, token: str) -> str:
+    async def user_of_token(self, token: str) -> str:
         """Returns the user that a token belongs to, or "" if the cluster rejects the token."""
         # This call finds a host whose master answers.
-        await self.members()
-        assert self._last is not None
-        return await self._last.user_of(token)
+        await self.get_members()
+        assert self._preferred is not None
+        return await self._preferred.user_of_token(token)
 
-    async def pods(self, node: str) -> dict[str, bool]:
+    async def pod_readiness(self, node: str) -> dict[str, bool]:
         """Returns, by namespace/name, whether each long-running pod on a node is ready."""
-        found = await self.objects(POD, "-A", f"--field-selector=spec.nodeName={node}")
+        found = await self.get_objects(POD, "-A", f"--field-selector=spec.nodeName={node}")
         return {
             name_of(pod): is_ready(pod)
             for pod in found
             if pod.spec.restartPolicy == "Always" and not pod.metadata.HasField("deletionTimestamp")
         }
 
-    async def try_pod(self, node: str) -> None:
+    async def run_test_pod(self, node: str) -> None:
         """Proves that a node works by running a small pod to completion on it."""
         name = f"fleet-check-{secrets.token_hex(4)}"
         spec = {
@@ -203,7 +204,7 @@ class Control:
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
 
         async def why_not() -> str:
-            for pod in await self.objects(POD, "-nkube-system", f"--field-selector=metadata.name={name}"):
+            for pod in await self.get_objects(POD, "-nkube-system", f"--field-selector=metadata.name={name}"):
                 if pod.status.phase == "Succeeded":
                     return ""
                 if pod.status.phase == "Failed":
@@ -212,46 +213,46 @@ class Control:
                     raise OrchestraError(f"a pod fails there: {reason or 'no message'}")
             return "no pod has run there"
 
-        await self.ask("create", "-nkube-system", "-f", "-", stdin=json.dumps(manifest).encode())
+        await self.run("create", "-nkube-system", "-f", "-", stdin=json.dumps(manifest).encode())
         try:
-            await until(why_not, self._seconds)
+            await poll_until_ok(why_not, self._timeout_seconds)
         finally:
-            await self.ask("delete", "-nkube-system", "pod", name, "--wait=false", "--ignore-not-found")
+            await self.run("delete", "-nkube-system", "pod", name, "--wait=false", "--ignore-not-found")
 
-    async def drain(self, remote: Remote, *, force: bool) -> None:
+    async def drain(self, remote: RemoteHost, *, force: bool) -> None:
         """Drains a host's node, and returns when the replacements of its pods are ready elsewhere."""
-        remote.step("moving its pods away")
+        remote.show_step("moving its pods away")
         flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements"]
-        flags.append(f"--timeout={self._seconds:g}s")
+        flags.append(f"--timeout={self._timeout_seconds:g}s")
         if force:
             flags.append("--force")
-        await self.ask("drain", remote.name, *flags)
+        await self.run("drain", remote.name, *flags)
 
     @asynccontextmanager
-    async def drained(self, remote: Remote, *, force: bool) -> AsyncIterator[None]:
+    async def drained(self, remote: RemoteHost, *, force: bool) -> AsyncIterator[None]:
         """Drains a host's node for the block, and uncordons it afterwards unless it was cordoned before."""
-        node = await self.node(remote.name)
+        node = await self.get_node(remote.name)
         try:
             if node is not None:
                 await self.drain(remote, force=force)
             yield
         finally:
             if node is not None and not node.spec.unschedulable:
-                await self.ask("uncordon", remote.name)
+                await self.run("uncordon", remote.name)
 
-    async def forget(self, name: str, role: str) -> None:
+    async def remove_from_cluster(self, name: str, role: str) -> None:
         """Removes a master from the Raft group, or revokes an agent's credentials, depending on `role`."""
         if role == MASTER:
-            members = await self.members()
+            members = await self.get_members()
             if name in members:
                 if members[name].role == "leader":
-                    await self.ask("member", "move-leader")
+                    await self.run("member", "move-leader")
                     # This call switches to the new leader's host.
-                    await self.members()
-                await self.ask("member", "remove", name)
+                    await self.get_members()
+                await self.run("member", "remove", name)
             return
         try:
-            await self.ask("revoke", f"node/{name}")
+            await self.run("revoke", f"node/{name}")
         except OrchestraError as error:
             if "(NotFound)" not in str(error):
                 raise

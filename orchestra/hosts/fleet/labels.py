@@ -15,7 +15,7 @@ from orchestra.pb import core
 
 # This annotation of a Node lists the keys of the labels that `orchestra fleet` has set, separated by commas.
 # So the fleet can remove its labels later without touching a user's.
-ANNOTATION: Final = "orchestra.dev/fleet-labels"
+MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
 def _labels_of(host: Host) -> Mapping[str, str]:
@@ -45,11 +45,16 @@ def label_patch(host: Host, node: core.Node, *, prune: bool) -> dict[str, object
     """
     wanted = restricted_labels(host)
     labels = node.metadata.labels
-    recorded = set(filter(None, node.metadata.annotations.get(ANNOTATION, "").split(",")))
+    recorded = set(filter(None, node.metadata.annotations.get(MANAGED_LABELS_ANNOTATION, "").split(",")))
     managed = set(wanted) if prune else recorded | set(wanted)
     # In a merge patch, None removes a key.
     changes: dict[str, str | None] = dict.fromkeys(sorted(recorded - managed))
     changes.update((key, value) for key, value in wanted.items() if labels.get(key) != value)
     if not changes and managed == recorded:
         return None
-    return {"metadata": {"labels": changes, "annotations": {ANNOTATION: ",".join(sorted(managed)) or None}}}
+    return {
+        "metadata": {
+            "labels": changes,
+            "annotations": {MANAGED_LABELS_ANNOTATION: ",".join(sorted(managed)) or None},
+        }
+    }

@@ -16,14 +16,14 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.fleet import checks, plans
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
-from orchestra.hosts.fleet.moves import move_masters, point_agents
-from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.moves import readdress_masters, redirect_agents
+from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Settings
-from orchestra.hosts.fleet.proxies import bring_haproxy
-from orchestra.hosts.fleet.remote import Remote
-from orchestra.hosts.fleet.restoring import Restore
+from orchestra.hosts.fleet.proxies import ensure_haproxy
+from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, some
@@ -37,55 +37,57 @@ class Launch:
     Each step starts from what it finds on the hosts, so a second run finishes an interrupted one.
     """
 
-    fleet: Operation
+    fleet: FleetOperation
     bundles: Bundles
-    changes: Changes
+    changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
-    restore: Restore | None = None
+    restore: FleetRestore | None = None
     # The SSH target and port of each host that this command has read from an inventory file. Only their nodes
     # lose labels that the inventory lacks: for a host named on the command line, the labels may be unknown.
-    in_file: Collection[tuple[str, int]] = ()
+    hosts_in_file: Collection[tuple[str, int]] = ()
     # The descriptions of init systems that were shown already. Each is shown once, not for every host.
-    _said: set[str] = field(default_factory=set)
+    _shown_descriptions: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
         """Examines the hosts and assigns their roles.
 
-        `masters` is the number of masters to have, or 0 for the default. With `fix`, it also repairs the
+        `master_hosts` is the number of masters to have, or 0 for the default. With `fix`, it also repairs the
         problems that have an automatic fix.
 
         Raises: OrchestraError unless the launch can begin.
         """
         fleet = self.fleet
         # A host without a hostname has not been inspected yet.
-        await fleet.each([each for each in fleet.remotes if not each.facts.hostname], Remote.survey)
-        joined = [each.label for each in fleet.remotes if each.installed.roles]
-        if joined and not fleet.control.masters():
+        await fleet.run_on_each(
+            [each for each in fleet.remotes if not each.facts.hostname], RemoteHost.inspect
+        )
+        installed_hosts = [each.display_name for each in fleet.remotes if each.installed.roles]
+        if installed_hosts and not fleet.cluster.master_hosts():
             advice = "name them too, or start over with `orchestra fleet reset`"
             if len(fleet.working) < len(fleet.remotes):
                 advice = "if they have new addresses, name them by these"
             raise OrchestraError(
-                f"the masters of {some(joined)} are not among the hosts that answer: {advice}"
+                f"the masters of {some(installed_hosts)} are not among the hosts that answer: {advice}"
             )
         if self.restore is not None:
             await self.restore.check(fleet)
         roles = plans.assign_roles([each.host.roles for each in fleet.remotes], masters)
         for each, host_roles in zip(fleet.remotes, roles, strict=True):
             each.host = replace(each.host, roles=host_roles)
-        found = await self._examine()
-        if fix and any(finding.fix for findings in found.values() for finding in findings):
-            await self._fix(found)
-            found = await self._examine()
-        await fleet.each(found, lambda each: _report(each, found[each]))
+        findings_by_host = await self._examine()
+        if fix and any(finding.fix for findings in findings_by_host.values() for finding in findings):
+            await self._apply_fixes(findings_by_host)
+            findings_by_host = await self._examine()
+        await fleet.run_on_each(findings_by_host, lambda each: _report_findings(each, findings_by_host[each]))
         # A host that does not answer may be the master of an existing cluster, so do not create a second one.
-        if not fleet.control.masters() and len(fleet.working) < len(fleet.remotes):
+        if not fleet.cluster.master_hosts() and len(fleet.working) < len(fleet.remotes):
             raise OrchestraError("nothing is installed until every host of a new cluster passes its checks")
 
-    async def _examine(self) -> dict[Remote, list[Finding]]:
+    async def _examine(self) -> dict[RemoteHost, list[Finding]]:
         """Returns the problems of each host that has not failed."""
         remotes = self.fleet.working
         candidates = [
-            checks.Candidate(
+            checks.CandidateHost(
                 each.shell,
                 each.facts,
                 each.name,
@@ -95,47 +97,51 @@ class Launch:
             )
             for each in remotes
         ]
-        return dict(zip(remotes, await checks.examine(candidates), strict=True))
+        return dict(zip(remotes, await checks.examine_hosts(candidates), strict=True))
 
-    async def _fix(self, found: dict[Remote, list[Finding]]) -> None:
+    async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:
         """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""
         # Hosts that are already in the cluster reboot afterwards, one at a time.
         to_reboot = []
 
-        async def fix_host(remote: Remote) -> None:
-            fixed = [finding for finding in found[remote] if finding.fix and await _fix(remote, finding)]
+        async def fix_host(remote: RemoteHost) -> None:
+            fixed = [
+                finding
+                for finding in findings_by_host[remote]
+                if finding.fix and await _run_fix(remote, finding)
+            ]
             if any(finding.needs_reboot for finding in fixed):
                 if remote.installed.roles:
                     to_reboot.append(remote)
                 else:
                     await remote.reboot()
 
-        await self.fleet.each(found, fix_host)
+        await self.fleet.run_on_each(findings_by_host, fix_host)
         await self.changes.reboot(to_reboot)
-        await self.fleet.survey()
+        await self.fleet.inspect()
 
     async def describe(self) -> None:
         """Prints what `install` would do, for --dry-run."""
         release = await self.bundles.release()
         try:
-            nodes = await self.fleet.control.nodes()
+            nodes = await self.fleet.cluster.get_nodes()
         except OrchestraError:
             # No master runs yet, so all restricted labels count as missing.
             nodes = {}
 
-        async def describe_host(remote: Remote) -> None:
+        async def describe_host(remote: RemoteHost) -> None:
             steps = [] if remote.installed.release else [f"install {release}"]
-            steps += [f"make it the {role} {remote.name}" for role in _missing(remote)]
+            steps += [f"make it the {role} {remote.name}" for role in _missing_roles(remote)]
             if remote.has_moved:
                 steps.append(f"move its master to {remote.address}")
-            steps += [f"restart its {role} with new settings" for role in _outdated(remote)]
-            steps += [f"start its {role}" for role in await _stopped(remote)]
+            steps += [f"restart its {role} with new settings" for role in _outdated_settings(remote)]
+            steps += [f"start its {role}" for role in await _stopped_roles(remote)]
             if self._label_patch(remote, nodes.get(remote.name, core.Node())):
                 steps.append("label its node")
-            await bring_haproxy(self.bundles, remote, dry_run=True)
-            remote.step(f"would {', '.join(steps)}" if steps else "unchanged")
+            await ensure_haproxy(self.bundles, remote, dry_run=True)
+            remote.show_step(f"would {', '.join(steps)}" if steps else "unchanged")
 
-        await self.fleet.each(self.fleet.remotes, describe_host)
+        await self.fleet.run_on_each(self.fleet.remotes, describe_host)
 
     async def install(self) -> None:
         """Installs Orchestra on the hosts, lets them join the cluster, and applies changed settings.
@@ -145,82 +151,89 @@ class Launch:
         Raises: OrchestraError.
         """
         fleet = self.fleet
-        is_new = not fleet.control.masters()
-        await fleet.each(fleet.remotes, self._prepare)
+        is_new = not fleet.cluster.master_hosts()
+        await fleet.run_on_each(fleet.remotes, self._prepare)
         # If DHCP has given masters new addresses, repair that first, because all later steps need a majority.
-        have_moved = await move_masters(fleet)
-        await point_agents(fleet, all_of_them=have_moved)
-        masters = [each for each in fleet.remotes if MASTER in _missing(each)]
-        if is_new and not await fleet.one(masters.pop(0), self._found):
+        have_moved = await readdress_masters(fleet)
+        await redirect_agents(fleet, all_agents=have_moved)
+        masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
+        if is_new and not await fleet.run_on(masters.pop(0), self._bootstrap):
             raise OrchestraError("no master runs: fix the errors above, and run this again")
         for master in masters:
-            await fleet.one(master, partial(self._join, MASTER))
-        await fleet.each(
-            [each for each in fleet.working if AGENT in _missing(each)], partial(self._join, AGENT)
+            await fleet.run_on(master, partial(self._join, MASTER))
+        await fleet.run_on_each(
+            [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
-        for remote in await fleet.in_turn(each for each in fleet.working if _outdated(each)):
-            if not await fleet.one(remote, partial(self.changes.apply, settings=_outdated(remote))):
+        for remote in await fleet.in_restart_order(
+            each for each in fleet.working if _outdated_settings(each)
+        ):
+            if not await fleet.run_on(
+                remote, partial(self.changes.apply, settings=_outdated_settings(remote))
+            ):
                 return
         if self.restore is not None:
             await self.restore.finish(fleet)
-        await fleet.each(fleet.remotes, self._finish)
+        await fleet.run_on_each(fleet.remotes, self._finish)
 
-    def _label_patch(self, remote: Remote, node: core.Node) -> dict[str, object] | None:
+    def _label_patch(self, remote: RemoteHost, node: core.Node) -> dict[str, object] | None:
         """Returns the merge patch for the labels that an agent may not set itself, or None if none is due."""
         if AGENT not in remote.host.roles:
             return None
-        return label_patch(remote.host, node, prune=plans.key_of(remote.host) in self.in_file)
+        return label_patch(remote.host, node, prune=plans.target_and_port(remote.host) in self.hosts_in_file)
 
-    async def _label_node(self, remote: Remote) -> None:
+    async def _label_node(self, remote: RemoteHost) -> None:
         """Sets those of the inventory's node labels that need the rights of an administrator."""
-        if not restricted_labels(remote.host) and plans.key_of(remote.host) not in self.in_file:
+        if (
+            not restricted_labels(remote.host)
+            and plans.target_and_port(remote.host) not in self.hosts_in_file
+        ):
             return
-        control = self.fleet.control
-        node = await control.node(remote.name)
+        cluster = self.fleet.cluster
+        node = await cluster.get_node(remote.name)
         patch = None if node is None else self._label_patch(remote, node)
         if patch:
-            await control.ask("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
+            await cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
 
-    async def _prepare(self, remote: Remote) -> None:
+    async def _prepare(self, remote: RemoteHost) -> None:
         """Installs a release on a new host, supplies HAProxy, and starts a master that is stopped."""
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
-            release = await bring(self.bundles, remote)
+            release = await copy_release(self.bundles, remote)
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
-            remote.step("waits for its turn")
-        await bring_haproxy(self.bundles, remote)
-        if MASTER in await _stopped(remote) and not remote.has_moved:
-            await self._start(remote, MASTER, remote.wanted(MASTER))
+            remote.show_step("waits for its turn")
+        await ensure_haproxy(self.bundles, remote)
+        if MASTER in await _stopped_roles(remote) and not remote.has_moved:
+            await self._start(remote, MASTER, remote.desired_settings(MASTER))
 
-    async def _start(self, remote: Remote, role: str, settings: Settings) -> None:
-        remote.step(f"starting its {role}")
+    async def _start(self, remote: RemoteHost, role: str, settings: Settings) -> None:
+        remote.show_step(f"starting its {role}")
         await remote.configure(role, settings)
         description = await remote.restart(role)
-        if description not in self._said:
-            self._said.add(description)
-            remote.note(description)
+        if description not in self._shown_descriptions:
+            self._shown_descriptions.add(description)
+            remote.show_note(description)
 
-    async def _found(self, remote: Remote) -> None:
+    async def _bootstrap(self, remote: RemoteHost) -> None:
         """Starts the first master of a new cluster."""
         if self.restore is not None:
-            await self.restore.make_store(remote)
-        await self._start(remote, MASTER, remote.wanted(MASTER))
-        await self.fleet.control.until_in_cluster(remote.name, MASTER)
+            await self.restore.restore_data_dir(remote)
+        await self._start(remote, MASTER, remote.desired_settings(MASTER))
+        await self.fleet.cluster.wait_until_in_cluster(remote.name, MASTER)
 
-    async def _join(self, role: str, remote: Remote) -> None:
+    async def _join(self, role: str, remote: RemoteHost) -> None:
         """Starts a role with a single-use join string, and afterwards removes that from its settings."""
-        control = self.fleet.control
-        settings = remote.wanted(role)
+        cluster = self.fleet.cluster
+        settings = remote.desired_settings(role)
         if role not in remote.installed.settings:
             await self._free_name(remote.name, role)
-        string = await control.ask(
+        join_string = await cluster.run(
             "token", "create", f"--role={role}", "--uses=1", "--ttl=1h", f"--description={remote.name}"
         )
-        await self._start(remote, role, {**settings, "join": string.strip()})
-        await control.until_in_cluster(remote.name, role)
+        await self._start(remote, role, {**settings, "join": join_string.strip()})
+        await cluster.wait_until_in_cluster(remote.name, role)
         if role == AGENT and self.restore is not None:
             # In a restored cluster, the node's Ready condition may come from the backup.
-            await control.until_connected(remote.name)
+            await cluster.wait_until_connected(remote.name)
         await remote.configure(role, settings)
 
     async def _free_name(self, name: str, role: str) -> None:
@@ -228,78 +241,78 @@ class Launch:
 
         Raises: OrchestraError if a running master or node has the name.
         """
-        control = self.fleet.control
+        cluster = self.fleet.cluster
         if role == MASTER:
-            member = (await control.members()).get(name)
+            member = (await cluster.get_members()).get(name)
             if member is None:
                 return
             is_running = member.is_healthy
         else:
-            if await control.node(name) is None:
+            if await cluster.get_node(name) is None:
                 return
-            is_running = await control.is_connected(name)
+            is_running = await cluster.is_connected(name)
         if is_running:
             raise OrchestraError(
                 f"a running {role} of the cluster is named {name}: give this host another name"
             )
-        await control.forget(name, role)
+        await cluster.remove_from_cluster(name, role)
 
-    async def _finish(self, remote: Remote) -> None:
+    async def _finish(self, remote: RemoteHost) -> None:
         for role in remote.installed.roles:
-            await self.fleet.control.until_in_cluster(remote.name, role)
+            await self.fleet.cluster.wait_until_in_cluster(remote.name, role)
         if AGENT in remote.installed.roles:
             await self._label_node(remote)
-        remote.step(f"ready: {' and '.join(remote.installed.roles)}, {remote.installed.release}")
+        remote.show_step(f"ready: {' and '.join(remote.installed.roles)}, {remote.installed.release}")
 
 
-async def _fix(remote: Remote, finding: Finding) -> bool:
+async def _run_fix(remote: RemoteHost, finding: Finding) -> bool:
     """Runs a finding's fix on a host, and returns whether it worked.
 
     A failure is only a warning: the next check decides whether the host can do without the fix.
     """
-    remote.note(f"fixing: {finding.problem}")
+    remote.show_note(f"fixing: {finding.problem}")
     try:
-        await remote.shell.run(finding.fix, seconds=remote.seconds)
+        await remote.shell.run(finding.fix, seconds=remote.timeout_seconds)
     except CommandFailed as error:
-        remote.note(f"warning: that failed: {error}")
+        remote.show_note(f"warning: that failed: {error}")
         return False
     return True
 
 
-async def _report(remote: Remote, findings: Sequence[Finding]) -> None:
+async def _report_findings(remote: RemoteHost, findings: Sequence[Finding]) -> None:
     """Prints a host's warnings, and raises OrchestraError with the problems that prevent its launch."""
     faults = []
     for finding in findings:
         text = f"{finding} (--fix does that)" if finding.fix else str(finding)
         # On a host that has already joined in all its roles, even a fatal problem, such as a full disk, is
         # only a warning.
-        if finding.is_fatal and _missing(remote):
+        if finding.is_fatal and _missing_roles(remote):
             faults.append(text)
         else:
-            remote.note(f"warning: {text}")
+            remote.show_note(f"warning: {text}")
     if why := plans.why_unchangeable(remote.host, remote.installed):
         faults.append(f"{why}: take it out with `orchestra fleet remove`, and add it again")
     if faults:
         raise OrchestraError("\nerror: ".join(faults))
 
 
-def _missing(remote: Remote) -> list[str]:
+def _missing_roles(remote: RemoteHost) -> list[str]:
     """Returns the roles that a host should have, and in which it has not joined the cluster yet."""
     return [role for role in ROLES if role in remote.host.roles and not remote.installed.has_joined(role)]
 
 
-def _outdated(remote: Remote) -> dict[str, Settings]:
+def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
     """Returns the new settings of each role that needs a restart, by role.
 
     That is a role whose settings have changed, or any role if the host's last change was interrupted.
     """
     installed = remote.installed
-    wanted = {role: remote.wanted(role) for role in ROLES if installed.has_joined(role)}
+    wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
     return {
         role: new for role, new in wanted.items() if installed.fallback or new != installed.settings[role]
     }
 
 
-async def _stopped(remote: Remote) -> list[str]:
+async def _stopped_roles(remote: RemoteHost) -> list[str]:
     """Returns the roles in which a host has joined the cluster, but whose process does not run."""
     return [role for role in ROLES if remote.installed.has_joined(role) and not await remote.pid(role)]

@@ -22,7 +22,7 @@ from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
 
 # The flags of each role that an inventory may not set, because the fleet sets them or relies on their
 # default.
-OWN_FLAGS: Final = {
+MANAGED_FLAGS: Final = {
     MASTER: ("name", "listen", "advertise", "peer-listen", "join", "token", "initial-cluster", "learner",
              "store", "trust-local", "insecure"),
     AGENT: ("name", "address", "join", "token", "master", "reset"),
@@ -33,7 +33,7 @@ Settings = Mapping[str, object]
 
 
 @dataclass(frozen=True, slots=True)
-class Installed:
+class Installation:
     """The state of Orchestra's installation on a host."""
 
     # The current release, or "" if there is none.
@@ -65,7 +65,7 @@ class Installed:
         return role in self.settings and "join" not in self.settings[role]
 
 
-class Member(NamedTuple):
+class MasterInfo(NamedTuple):
     """A master as `orchestra member list` shows it."""
 
     # "started" if the master runs and the leader reaches it.
@@ -81,45 +81,45 @@ class Member(NamedTuple):
         return self.status == "started" and self.role != "learner"
 
 
-def key_of(host: Host) -> tuple[str, int]:
+def target_and_port(host: Host) -> tuple[str, int]:
     """Returns a host's SSH target and port. Only hosts behind different jump hosts can share them."""
     return host.target, host.port
 
 
-def keyed(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
+def _by_unique_key(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
     """Returns hosts by their SSH target, their port, and the number of earlier hosts that share both."""
     found = {}
     counts = Counter[tuple[str, int]]()
     for host in hosts:
-        found[*key_of(host), counts[key_of(host)]] = host
-        counts[key_of(host)] += 1
+        found[*target_and_port(host), counts[target_and_port(host)]] = host
+        counts[target_and_port(host)] += 1
     return found
 
 
-def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> list[Host]:
+def merge_hosts(known: Sequence[Host], given: Sequence[Host], *, from_arguments: bool) -> list[Host]:
     """Returns the known hosts, updated from `given`, followed by the new hosts of `given`.
 
     `from_arguments` says that `given` comes from command-line arguments, which carry no settings. A known
     host then keeps its own settings, and a new one gets the settings that all known hosts share.
     """
-    hosts = keyed(known)
-    for key, host in keyed(given).items():
+    hosts = _by_unique_key(known)
+    for key, host in _by_unique_key(given).items():
         if (old := hosts.get(key)) is not None:
-            base = replace(old, user=host.user or old.user) if are_words else host
+            base = replace(old, user=host.user or old.user) if from_arguments else host
             host = replace(base, name=host.name or old.name, roles=host.roles or old.roles)
-        elif are_words and known:
+        elif from_arguments and known:
             users = {each.user for each in known}
             host = replace(
                 host,
                 user=host.user or (users.pop() if len(users) == 1 else ""),
-                master=_shared([each.master for each in known]),
-                agent=_shared([each.agent for each in known]),
+                master=_shared_settings([each.master for each in known]),
+                agent=_shared_settings([each.agent for each in known]),
             )
         hosts[key] = host
     return list(hosts.values())
 
 
-def _shared(settings: Sequence[Settings]) -> Settings:
+def _shared_settings(settings: Sequence[Settings]) -> Settings:
     """Returns the flags that have the same value in all the settings. Node labels are never inherited."""
     return {
         flag: value
@@ -158,17 +158,17 @@ def settings_of(role: str, host: Host, address: str) -> Settings:
     if role == AGENT:
         # Without a fixed address, the agent detects its machine's address, and follows changes of it.
         return {**common, **({"address": host.address} if host.address else {}), **agent_flags(host)}
-    everywhere = "::" if ":" in address else "0.0.0.0"
+    wildcard_address = "::" if ":" in address else "0.0.0.0"
     return {
         **common,
-        "listen": host_port(everywhere, API_PORT),
+        "listen": host_port(wildcard_address, API_PORT),
         "advertise": host_port(address, API_PORT),
-        "peer-listen": host_port(everywhere, PEER_PORT),
+        "peer-listen": host_port(wildcard_address, PEER_PORT),
         **host.master,
     }
 
 
-def why_unchangeable(host: Host, installed: Installed) -> str:
+def why_unchangeable(host: Host, installed: Installation) -> str:
     """Returns why an installed host cannot be changed to match the inventory, or "" if it can."""
     if installed.name and installed.name != host.name:
         return f"it is installed under the name {installed.name}"
@@ -186,14 +186,14 @@ def is_older(release: str, than: str) -> bool:
     return Version(release.rpartition("-")[0]) < Version(than.rpartition("-")[0])
 
 
-def turn_of(name: str, members: Mapping[str, Member]) -> int:
+def restart_rank(name: str, members: Mapping[str, MasterInfo]) -> int:
     """Returns a sort key that puts agents first and the leader last, so that leadership moves only once."""
     if name not in members:
         return 0
     return 2 if members[name].role == "leader" else 1
 
 
-def other_masters_away(name: str, members: Mapping[str, Member]) -> list[str]:
+def masters_blocking_stop(name: str, members: Mapping[str, MasterInfo]) -> list[str]:
     """Returns the unhealthy masters that have to recover before the named host may stop.
 
     A host without a healthy master may always stop, because that costs no vote.

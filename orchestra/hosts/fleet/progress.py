@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import TextIO
 
 
-class Progress:
+class FleetProgress:
     """Prints the progress of one command, and redraws each host's line if the output is a terminal."""
 
     def __init__(self, out: TextIO) -> None:
@@ -18,7 +18,7 @@ class Progress:
         # The current step of each host, by the host's name. It is "" before the first step.
         self._lines: dict[str, str] = {}
         # How many live lines are on the screen, which the next write has to erase.
-        self._drawn = 0
+        self._drawn_lines = 0
         self._is_paused = False
         # The width of the column of host names.
         self._width = 0
@@ -30,22 +30,22 @@ class Progress:
         self._width = max(map(len, hosts), default=0)
         self._is_live = self._out.isatty() and len(hosts) < shutil.get_terminal_size().lines
 
-    def step(self, host: str, text: str) -> None:
+    def show_step(self, host: str, text: str) -> None:
         """Shows the step that a host is at, in place of its previous step."""
         if self._lines[host] != text:
             self._lines[host] = text
             self._write("" if self._is_live else self._line(host, text) + "\n")
 
-    def failed(self, host: str) -> None:
+    def show_failed(self, host: str) -> None:
         """Shows "failed" in a host's live line, if it has one."""
         if self._is_live and self._lines[host]:
-            self.step(host, "failed")
+            self.show_step(host, "failed")
 
-    def note(self, host: str, text: str) -> None:
+    def show_note(self, host: str, text: str) -> None:
         """Prints a text about a host that later steps do not overwrite."""
         self._write("".join(self._line(host, line) + "\n" for line in text.splitlines()))
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Prints a line that is about no single host."""
         self._write(text + "\n")
 
@@ -64,14 +64,14 @@ class Progress:
         shown = "".join(each if each.isprintable() else " " for each in text.expandtabs())
         return f"{host:<{self._width}}  {shown}"
 
-    def _write(self, lasting: str) -> None:
+    def _write(self, permanent: str) -> None:
         """Erases the live lines, prints the permanent text, and draws the live lines again below it."""
         live = []
         if self._is_live and not self._is_paused:
             columns = shutil.get_terminal_size().columns - 1
             live = [self._line(host, text)[:columns] + "\n" for host, text in self._lines.items() if text]
         # The escape sequences move the cursor up, and clear the screen from there.
-        erase = f"\x1b[{self._drawn}F\x1b[J" if self._drawn else ""
-        self._drawn = len(live)
-        self._out.write(erase + lasting + "".join(live))
+        erase = f"\x1b[{self._drawn_lines}F\x1b[J" if self._drawn_lines else ""
+        self._drawn_lines = len(live)
+        self._out.write(erase + permanent + "".join(live))
         self._out.flush()

@@ -7,12 +7,12 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import why_unfit
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT
 
 
-async def bring_haproxy(bundles: Bundles, remote: Remote, *, dry_run: bool = False) -> None:
+async def ensure_haproxy(bundles: Bundles, remote: RemoteHost, *, dry_run: bool = False) -> None:
     """Gives a node Debian's newest HAProxy, if it has no suitable one or has an older one from the fleet.
 
     A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable.
@@ -20,29 +20,29 @@ async def bring_haproxy(bundles: Bundles, remote: Remote, *, dry_run: bool = Fal
     if AGENT not in remote.host.roles:
         return
     # The name of the HAProxy that the fleet has installed on the host earlier, or "" if there is none.
-    brought = ""
+    installed = ""
     try:
-        brought, reports = await releases.haproxies(remote.shell)
+        installed, version_outputs = await releases.haproxies(remote.shell)
         # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
-        if not brought and not all(map(why_unfit, reports)):
+        if not installed and not all(map(why_unfit, version_outputs)):
             return
         if dry_run:
-            remote.note("would look for a newer HAProxy" if brought else "would get HAProxy")
+            remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
-        part = await bundles.haproxy(remote.facts.user_arch, may_be_old=not brought)
-        if part.name != brought:
-            remote.step("copying HAProxy")
+        part = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
+        if part.name != installed:
+            remote.show_step("copying HAProxy")
             await releases.add_haproxy(remote.shell, part)
-            remote.step("waits for its turn")
-            if brought:
-                remote.note("has a newer HAProxy, which a running proxy takes at its next reload")
+            remote.show_step("waits for its turn")
+            if installed:
+                remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")
     except Unreachable:
         raise
     except OrchestraError as error:
-        if brought:
-            remote.note(f"warning: it keeps its HAProxy, which may lack security fixes: {error}")
+        if installed:
+            remote.show_note(f"warning: it keeps its HAProxy, which may lack security fixes: {error}")
         else:
-            remote.note(
+            remote.show_note(
                 f"warning: it gets no HAProxy, so it serves no Ingress and no Gateway: {error}\n"
                 "Install HAProxy 2.4 or newer there. Or run `orchestra fleet up` again, when this computer "
                 "reaches Debian's archive or a mirror in ORCHESTRA_DEBIAN_MIRROR."

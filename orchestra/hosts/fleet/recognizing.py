@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.plans import OWN_FLAGS, Installed, Settings
+from orchestra.hosts.fleet.plans import MANAGED_FLAGS, Installation, Settings
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 
 
-def former_places(saved_names: Sequence[str], installed_names: Sequence[str]) -> dict[int, int]:
+def find_moved_hosts(saved_names: Sequence[str], installed_names: Sequence[str]) -> dict[int, int]:
     """Finds hosts that have moved. Maps the index at which each now answers to the index that it had.
 
     Both lists have an entry for each SSH target. `saved_names` are the node names in the saved list.
@@ -27,7 +27,7 @@ def former_places(saved_names: Sequence[str], installed_names: Sequence[str]) ->
     return {index: vacated.pop(name) for index, name in enumerate(installed_names) if name in vacated}
 
 
-def at_place(host: Host, reached_as: Host) -> Host:
+def with_ssh_target(host: Host, reached_as: Host) -> Host:
     """Returns `host` with its own name, roles and settings, but with the SSH target of `reached_as`."""
     return replace(
         host,
@@ -38,22 +38,22 @@ def at_place(host: Host, reached_as: Host) -> Host:
     )
 
 
-def with_installed_settings(host: Host, installed: Installed) -> Host:
+def with_installed_settings(host: Host, installed: Installation) -> Host:
     """Completes a host, of which only the SSH target was given, with its installed settings."""
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))
     return replace(
         host,
         address=host.address or address,
-        master=_chosen(MASTER, settings[MASTER]) if MASTER in settings else host.master,
-        agent=_chosen(AGENT, settings[AGENT]) if AGENT in settings else host.agent,
+        master=_user_settings(MASTER, settings[MASTER]) if MASTER in settings else host.master,
+        agent=_user_settings(AGENT, settings[AGENT]) if AGENT in settings else host.agent,
     )
 
 
-def _chosen(role: str, settings: Settings) -> Settings:
+def _user_settings(role: str, settings: Settings) -> Settings:
     """Returns the settings that came from a user, without those that the fleet sets by itself."""
     return {
         flag: value
         for flag, value in settings.items()
-        if flag not in OWN_FLAGS[role] and (flag, value) != ("data-dir", DATA_DIRS[role])
+        if flag not in MANAGED_FLAGS[role] and (flag, value) != ("data-dir", DATA_DIRS[role])
     }

@@ -20,8 +20,8 @@ from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import checks
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.plans import Installed, Settings, settings_of
-from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.plans import Installation, Settings, settings_of
+from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Result, Shell, Unreachable
 from orchestra.hosts.services.layout import MASTER, ROLES, ServiceLayout
 from orchestra.objects.syntax.documents import read_value
@@ -29,28 +29,28 @@ from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # This file on a host names the release to roll back to, while a change has not passed its health check.
-_FALLBACK: Final = f"{ROOT}/fallback"
+_FALLBACK_FILE: Final = f"{ROOT}/fallback"
 # For each path, prints the link's target or the file's content, or nothing if it is missing, and then a NUL.
-_READ: Final = r"""
+_READ_SCRIPT: Final = r"""
 for path; do
     if [ -L "$path" ]; then readlink "$path"; elif [ -e "$path" ]; then cat "$path" || exit; fi
     printf '\0'
 done"""
 # Replaces the file $1 atomically with standard input. It checks the size against $2, to detect a connection
 # that broke halfway.
-_WRITE: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
+_WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 [ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
 """
 # Runs a command against the host's own master. Root's client configuration is ignored, because its current
 # context may point to another cluster.
-_ORCHESTRA: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
+_ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
 # Asks the host's master whose token is on standard input. It is not an argument, because ps shows those.
-_WHOAMI: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
+_WHOAMI_SCRIPT: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
 file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
 ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
-_POLL_S: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 # The extra time that a command gets, so that it can report its own timeout.
-_SLACK_S: Final = 60.0
+_EXTRA_SECONDS: Final = 60.0
 
 
 def settings_path(role: str) -> str:
@@ -58,21 +58,21 @@ def settings_path(role: str) -> str:
     return ServiceLayout(role).config.as_posix()
 
 
-async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
+async def poll_until_ok(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
     """Polls `why_not`, which returns what is still wrong, until it returns "".
 
-    Raises: OrchestraError with the last reason, after `seconds`.
+    Raises: OrchestraError with the last reason, after `timeout_seconds`.
     """
     now = asyncio.get_running_loop().time
-    end = now() + seconds
+    deadline = now() + seconds
     while why := await why_not():
-        if now() > end:
+        if now() > deadline:
             raise OrchestraError(f"{why} after {seconds:g}s")
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 @dataclass(eq=False)
-class Remote:
+class RemoteHost:
     """A host that a command works on over SSH, with what is known about it.
 
     All methods raise OrchestraError.
@@ -81,24 +81,24 @@ class Remote:
     # The host's entry in the inventory.
     host: Host
     shell: Shell
-    progress: Progress
+    progress: FleetProgress
     # The time limit of each step, from --timeout.
-    seconds: float
+    timeout_seconds: float
     # The machine's facts, and Orchestra's installation on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
-    installed: Installed = field(default_factory=Installed)
+    installed: Installation = field(default_factory=Installation)
     # Why the command has given up on this host, or "" if it has not.
     failure: str = ""
 
     @property
-    def label(self) -> str:
+    def display_name(self) -> str:
         """The host as the user named it, for messages."""
         return f"{self.host.target}:{self.host.port}" if self.host.port else self.host.target
 
     @property
     def name(self) -> str:
         """The name of the host's node and of its master."""
-        return self.host.name or self.label
+        return self.host.name or self.display_name
 
     @property
     def address(self) -> str:
@@ -107,8 +107,8 @@ class Remote:
         That is the inventory's if it has one, else the one that the master advertises if the machine still
         has it, else the detected one.
         """
-        kept = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
-        return self.host.address or kept or self.facts.address
+        advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
+        return self.host.address or advertised or self.facts.address
 
     @property
     def has_moved(self) -> bool:
@@ -118,49 +118,56 @@ class Remote:
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
         )
 
-    def wanted(self, role: str) -> Settings:
+    def desired_settings(self, role: str) -> Settings:
         """Returns the settings that the inventory gives one of the host's roles."""
         return settings_of(role, self.host, self.address)
 
-    def wanted_addresses(self) -> Settings:
+    def desired_address_settings(self) -> Settings:
         """Returns those of the master's wanted settings that depend on the host's address."""
-        return {flag: self.wanted(MASTER)[flag] for flag in ("listen", "advertise", "peer-listen")}
+        return {flag: self.desired_settings(MASTER)[flag] for flag in ("listen", "advertise", "peer-listen")}
 
-    def step(self, text: str) -> None:
+    def show_step(self, text: str) -> None:
         """Shows the step that this host is at."""
-        self.progress.step(self.label, text)
+        self.progress.show_step(self.display_name, text)
 
-    def note(self, text: str) -> None:
+    def show_note(self, text: str) -> None:
         """Prints a text about this host that stays on the screen."""
-        self.progress.note(self.label, text)
+        self.progress.show_note(self.display_name, text)
 
-    async def survey(self) -> None:
+    async def inspect(self) -> None:
         """Reads the machine's facts and what is installed, and fills in a missing name and missing roles."""
-        self.facts = await checks.gather(self.shell)
-        found = await self.shell.run(_READ, CURRENT, _FALLBACK, *map(settings_path, ROLES))
-        texts = found.out.split("\0")
+        self.facts = await checks.gather_facts(self.shell)
+        result = await self.shell.run(_READ_SCRIPT, CURRENT, _FALLBACK_FILE, *map(settings_path, ROLES))
+        texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])
-        settings = {role: _settings(role, text) for role, text in zip(ROLES, texts[2:], strict=False) if text}
-        self.installed = Installed(release, fallback, settings)
+        settings = {
+            role: _parse_settings(role, text) for role, text in zip(ROLES, texts[2:], strict=False) if text
+        }
+        self.installed = Installation(release, fallback, settings)
         name = self.host.name or self.installed.name or self.facts.hostname.split(".")[0].lower()
         self.host = replace(self.host, name=name, roles=self.host.roles or frozenset(settings))
 
-    async def orchestra(
-        self, *words: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
+    async def run_orchestra(
+        self, *arguments: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
     ) -> Result:
         """Runs the host's `orchestra` command as root, whom the local master trusts without credentials."""
         return await self.shell.run(
-            _ORCHESTRA, PROGRAM, *words, stdin=stdin, check=check, seconds=seconds or self.seconds + _SLACK_S
+            _ORCHESTRA_SCRIPT,
+            PROGRAM,
+            *arguments,
+            stdin=stdin,
+            check=check,
+            seconds=seconds or self.timeout_seconds + _EXTRA_SECONDS,
         )
 
-    async def user_of(self, token: str) -> str:
+    async def user_of_token(self, token: str) -> str:
         """Returns the user that a token belongs to, or "" if the host's master rejects the token."""
-        found = await self.shell.run(
-            _WHOAMI, PROGRAM, stdin=token.encode(), check=False, seconds=self.seconds
+        result = await self.shell.run(
+            _WHOAMI_SCRIPT, PROGRAM, stdin=token.encode(), check=False, seconds=self.timeout_seconds
         )
-        if found.code and "(Unauthorized)" not in found.err:
-            raise CommandFailed(self.host, found)
-        return "" if found.code else str(json.loads(found.out)["status"]["userInfo"]["username"])
+        if result.code and "(Unauthorized)" not in result.err:
+            raise CommandFailed(self.host, result)
+        return "" if result.code else str(json.loads(result.out)["status"]["userInfo"]["username"])
 
     async def configure(self, role: str, settings: Settings) -> None:
         """Writes a role's configuration file. It is sent on standard input, as it may hold a join token."""
@@ -174,51 +181,51 @@ class Remote:
         The next command reads it if this one is interrupted.
         """
         if release:
-            await self._write(_FALLBACK, release)
+            await self._write(_FALLBACK_FILE, release)
         else:
-            await self.shell.run('rm -f "$1"', _FALLBACK)
+            await self.shell.run('rm -f "$1"', _FALLBACK_FILE)
         self.installed = replace(self.installed, fallback=release)
 
     async def _write(self, path: str, text: str) -> None:
-        await self.shell.run(_WRITE, path, str(len(text.encode())), stdin=text.encode())
+        await self.shell.run(_WRITE_SCRIPT, path, str(len(text.encode())), stdin=text.encode())
 
     async def restart(self, role: str) -> str:
         """Installs a role's service from the current release, and restarts it.
 
         Returns a sentence for the user that names the init system which keeps the service running.
         """
-        installation = await self.orchestra("service", "install", role, "--program", PROGRAM)
-        await self.orchestra("service", "restart", role, f"--timeout={self.seconds:g}s")
+        installation = await self.run_orchestra("service", "install", role, "--program", PROGRAM)
+        await self.run_orchestra("service", "restart", role, f"--timeout={self.timeout_seconds:g}s")
         return installation.out.strip()
 
     async def pid(self, role: str) -> str:
         """Returns the process id of the master or the agent, or "" if it does not run."""
-        found = await self.orchestra("service", "status", role, "--pid", check=False)
-        return "" if found.code else found.out.strip()
+        result = await self.run_orchestra("service", "status", role, "--pid", check=False)
+        return "" if result.code else result.out.strip()
 
     async def reboot(self) -> None:
         """Reboots the machine, and returns when it is back."""
         before = self.facts.boot_id
-        self.step("rebooting")
+        self.show_step("rebooting")
         # The connection may close before the command answers. A new boot id shows that it has worked.
         with contextlib.suppress(Unreachable):
             await self.shell.run("reboot")
 
         async def why_not() -> str:
             try:
-                await self.survey()
+                await self.inspect()
             except OrchestraError as error:
                 return f"it is not back ({error})"
             return "it has not rebooted" if self.facts.boot_id == before else ""
 
-        await until(why_not, self.seconds)
+        await poll_until_ok(why_not, self.timeout_seconds)
 
 
-def _settings(role: str, text: str) -> Settings:
+def _parse_settings(role: str, text: str) -> Settings:
     try:
-        found = read_value(text.encode())
+        result = read_value(text.encode())
     except Unreadable as problem:
         raise OrchestraError(f"{settings_path(role)}:{problem.line}: is not valid YAML: fix it") from None
-    if not isinstance(found, dict):
+    if not isinstance(result, dict):
         raise OrchestraError(f"{settings_path(role)}: must have a line FLAG: VALUE for each setting")
-    return found
+    return result

@@ -9,27 +9,27 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet import restoring
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.control import Control
-from orchestra.hosts.fleet.plans import Installed
-from orchestra.hosts.fleet.remote import Remote, settings_path
+from orchestra.hosts.fleet.control import SshClusterClient
+from orchestra.hosts.fleet.plans import Installation
+from orchestra.hosts.fleet.remote import RemoteHost, settings_path
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
 
 # Prints the folder $1 if it is not empty, and otherwise removes it, unless it is a mount point.
-_LEFT: Final = (
+_REMOVE_IF_EMPTY: Final = (
     'if [ -n "$(ls -A "$1" 2>/dev/null)" ]; then echo "$1"; else rmdir "$1" 2>/dev/null || true; fi'
 )
 # Deletes the content of the folder $1, without descending into other file systems.
-_EMPTY: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
+_DELETE_CONTENT: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
 
 
-async def check_removable(control: Control, remote: Remote, *, force: bool) -> None:
+async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, force: bool) -> None:
     """Raises OrchestraError if removing a host would cost the cluster its majority, or a pod its data."""
-    if set(await control.members()) == {remote.name}:
+    if set(await cluster.get_members()) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
-    await control.check_may_stop(remote.name)
-    for volume in await control.objects(PERSISTENT_VOLUME):
+    await cluster.check_may_stop(remote.name)
+    for volume in await cluster.get_objects(PERSISTENT_VOLUME):
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
             claim = volume.spec.claimRef
             raise OrchestraError(
@@ -38,7 +38,9 @@ async def check_removable(control: Control, remote: Remote, *, force: bool) -> N
             )
 
 
-async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool, delete_data: bool) -> None:
+async def remove(
+    cluster: SshClusterClient, remote: RemoteHost, *, is_away: bool, force: bool, delete_data: bool
+) -> None:
     """Drains a host, takes its master and its node out of the cluster, and uninstalls Orchestra.
 
     With `is_away`, the host cannot be reached, so it is only removed from the cluster. `force` overrides the
@@ -46,46 +48,48 @@ async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool
 
     Raises: OrchestraError.
     """
-    await check_removable(control, remote, force=force)
-    if not is_away and await control.node(remote.name) is not None:
-        await control.drain(remote, force=force)
-    await control.forget(remote.name, MASTER)
+    await check_removable(cluster, remote, force=force)
+    if not is_away and await cluster.get_node(remote.name) is not None:
+        await cluster.drain(remote, force=force)
+    await cluster.remove_from_cluster(remote.name, MASTER)
     if is_away:
-        remote.note("Orchestra stays on its disk.")
+        remote.show_note("Orchestra stays on its disk.")
         if MASTER in remote.host.roles:
-            remote.note(f"So do the cluster's keys. To replace them: orchestra revoke master/{remote.name}")
+            remote.show_note(
+                f"So do the cluster's keys. To replace them: orchestra revoke master/{remote.name}"
+            )
     else:
         await uninstall(remote, delete_data=delete_data)
-    await control.forget(remote.name, AGENT)
-    await control.ask("delete", "node", remote.name, "--ignore-not-found")
-    remote.step("removed")
+    await cluster.remove_from_cluster(remote.name, AGENT)
+    await cluster.run("delete", "node", remote.name, "--ignore-not-found")
+    remote.show_step("removed")
 
 
-async def uninstall(remote: Remote, *, delete_data: bool) -> None:
+async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
     """Stops Orchestra and its pods on a host, and deletes Orchestra's files.
 
     Persistent volumes are kept unless `delete_data` is set. Raises: OrchestraError.
     """
-    remote.step("uninstalling")
+    remote.show_step("uninstalling")
     shell = remote.shell
     folders = []
     for role in reversed(remote.installed.roles):
         folder = str(remote.installed.settings[role].get("data-dir", DATA_DIRS[role]))
-        await remote.orchestra("service", "uninstall", role)
+        await remote.run_orchestra("service", "uninstall", role)
         if role == AGENT:
-            await remote.orchestra("agent", "--reset", f"--data-dir={folder}")
+            await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
             if delete_data:
-                await shell.run(f"{_EMPTY} && {_LEFT}", f"{folder}/{VOLUMES_FOLDER}")
+                await shell.run(f"{_DELETE_CONTENT} && {_REMOVE_IF_EMPTY}", f"{folder}/{VOLUMES_FOLDER}")
         elif folder == DATA_DIRS[MASTER]:
             # Only the default data directory is emptied. One that the user has chosen may hold other files.
-            await shell.run(_EMPTY, folder)
+            await shell.run(_DELETE_CONTENT, folder)
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
-    await shell.run('rm -rf "$1"', restoring.FOLDER)
+    await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
     await remote.set_fallback("")
     await releases.remove_all(shell)
-    remote.installed = Installed()
+    remote.installed = Installation()
     for folder in (*folders, dirname(settings_path(AGENT))):
-        if (await shell.run(_LEFT, folder)).out:
-            remote.note(f"{folder} is kept: it holds volumes, or files that may be yours")
-    remote.step("uninstalled")
+        if (await shell.run(_REMOVE_IF_EMPTY, folder)).out:
+            remote.show_note(f"{folder} is kept: it holds volumes, or files that may be yours")
+    remote.show_step("uninstalled")

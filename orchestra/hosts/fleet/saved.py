@@ -21,10 +21,10 @@ from orchestra.base.system.portability import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory
-from orchestra.hosts.fleet.operation import Operation
-from orchestra.hosts.fleet.plans import key_of, merged
-from orchestra.hosts.fleet.recognizing import at_place, former_places, with_installed_settings
-from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.plans import merge_hosts, target_and_port
+from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings, with_ssh_target
+from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import MASTER
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.syntax.documents import read_value
@@ -42,43 +42,43 @@ class SavedFleet:
     invalid name, or a fleet without hosts, raises UsageError.
     """
 
-    def __init__(self, name: str, given: Inventory, *, are_words: bool) -> None:
+    def __init__(self, name: str, given: Inventory, *, from_arguments: bool) -> None:
         self._folder = Path(config_path(os.environ)).parent / "fleets"
-        self.name = name or given.name or self._current()
+        self.name = name or given.name or self._current_name()
         if problem := dns_subdomain(self.name):
             raise UsageError(f'the fleet\'s name "{self.name}" is not valid: {problem}')
         self._path = self._folder / f"{self.name}.yaml"
         self.known = load_inventory(self._path).hosts if self._path.exists() else ()
         self.given = given.hosts
-        self._are_words = are_words
-        self.hosts = merged(self.known, given.hosts, are_words=are_words)
+        self._from_arguments = from_arguments
+        self.hosts = merge_hosts(self.known, given.hosts, from_arguments=from_arguments)
         if not self.hosts:
             raise UsageError(
                 f'this computer knows no fleet "{self.name}": name its inventory with -f, or launch one: '
                 "orchestra fleet up USER@HOST..."
             )
 
-    def _current(self) -> str:
+    def _current_name(self) -> str:
         current = load_config().current
         return current if (self._folder / f"{current}.yaml").exists() else _DEFAULT_NAME
 
     def check_is_same(self) -> None:
         """Raises OrchestraError if the command names hosts, and the saved fleet has none of them."""
         if self._are_all_new():
-            raise self._other_hosts()
+            raise self._other_hosts_error()
 
     def _are_all_new(self) -> bool:
         if not (self.known and self.given):
             return False
-        return {*map(key_of, self.known)}.isdisjoint(map(key_of, self.given))
+        return {*map(target_and_port, self.known)}.isdisjoint(map(target_and_port, self.given))
 
-    def _other_hosts(self) -> OrchestraError:
+    def _other_hosts_error(self) -> OrchestraError:
         return OrchestraError(
             f'the fleet "{self.name}" has other hosts: add these with `orchestra fleet add`, or name '
             "another fleet with --context NAME"
         )
 
-    async def recognize(self, fleet: Operation, *, are_added: bool) -> None:
+    async def recognize(self, fleet: FleetOperation, *, are_added: bool) -> None:
         """Inspects the hosts, and recognizes each by the node name that is installed there.
 
         A saved host that answers at a new address keeps its settings, and its former address is forgotten. A
@@ -87,30 +87,34 @@ class SavedFleet:
         """
         remotes = list(fleet.remotes)
         for each in remotes:
-            each.step("checking")
-        await fleet.survey()
+            each.show_step("checking")
+        await fleet.inspect()
         # For each host that has moved: the index at which it answers now, and the index of its saved entry.
-        moved = former_places([host.name for host in self.hosts], [each.installed.name for each in remotes])
+        moved = find_moved_hosts(
+            [host.name for host in self.hosts], [each.installed.name for each in remotes]
+        )
         if moved and not await self._is_own_cluster([remotes[index] for index in moved]):
             moved = {}
         if self._are_all_new() and not moved and not are_added:
-            raise self._other_hosts()
+            raise self._other_hosts_error()
         for index, remote in enumerate(remotes):
             # In `hosts`, the saved hosts come first.
             is_new = index >= len(self.known)
             if index in moved:
-                remote.note(f"this is {remote.installed.name}, which was at {remotes[moved[index]].label}")
+                remote.show_note(
+                    f"this is {remote.installed.name}, which was at {remotes[moved[index]].display_name}"
+                )
                 # A new entry in an inventory file has its own settings, which replace the saved ones.
-                if self._are_words or not is_new:
-                    remote.host = at_place(self.hosts[moved[index]], remote.host)
+                if self._from_arguments or not is_new:
+                    remote.host = with_ssh_target(self.hosts[moved[index]], remote.host)
             elif index in moved.values():
                 fleet.remotes.remove(remote)
-            elif is_new and self._are_words:
+            elif is_new and self._from_arguments:
                 remote.host = with_installed_settings(remote.host, remote.installed)
         outdated = {*moved.values()} | moved.keys()
         self.known = tuple(host for index, host in enumerate(self.known) if index not in outdated)
 
-    async def _is_own_cluster(self, remotes: Sequence[Remote]) -> bool:
+    async def _is_own_cluster(self, remotes: Sequence[RemoteHost]) -> bool:
         """Whether these hosts belong to this fleet's cluster, as far as their masters' CA certificates show.
 
         Node names alone do not prove that, because another cluster may use the same ones.
@@ -118,11 +122,11 @@ class SavedFleet:
         trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
         for remote in remotes:
             if MASTER in remote.installed.roles:
-                found = await remote.orchestra("cluster", "authority", check=False)
+                result = await remote.run_orchestra("cluster", "authority", check=False)
                 if (
                     trusted
-                    and found.out
-                    and {*trusted.split(_PEM_END)[:-1]}.isdisjoint(found.out.split(_PEM_END))
+                    and result.out
+                    and {*trusted.split(_PEM_END)[:-1]}.isdisjoint(result.out.split(_PEM_END))
                 ):
                     return False
         return True
@@ -156,29 +160,29 @@ class SavedFleet:
             save_config(config._replace(current=current, contexts=contexts))
             self._path.unlink()
 
-    async def write_context(self, fleet: Operation, *, use: bool) -> str:
+    async def write_context(self, fleet: FleetOperation, *, use: bool) -> str:
         """Writes the fleet's context with the current masters, and with `use` makes it the current context.
 
         It creates an administrator unless the context has a valid token. Returns the administrator's name.
         """
-        control = fleet.control
+        cluster = fleet.cluster
         context = load_config().contexts.get(self.name, Context())
-        authorities = (await control.ask("cluster", "authority")).encode()
-        user = await control.user_of(context.token) if context.token else ""
+        authorities = (await cluster.run("cluster", "authority")).encode()
+        user = await cluster.user_of_token(context.token) if context.token else ""
         if not user:
-            user = _user_name()
+            user = _new_admin_name()
             # The command prints a client configuration for the new user.
-            printed = await control.ask("user", "create", user, "--groups=system:masters")
+            printed = await cluster.run("user", "create", user, "--groups=system:masters")
             token = read_value(printed.encode())["contexts"][user]["token"]
             context = Context("", context.namespace, token=token)
-        server = ",".join(each.address for each in (await control.members()).values() if each.address)
+        server = ",".join(each.address for each in (await cluster.get_members()).values() if each.address)
         config = load_config()
         contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}
         save_config(config._replace(current=self.name if use else config.current, contexts=contexts))
         return user
 
 
-def _user_name() -> str:
+def _new_admin_name() -> str:
     """Returns a name for a new administrator, such as fleet-ada-thinkpad-3f9c.
 
     It includes the login and the computer's name, so that the right user can be revoked if the computer is

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.fleet.checks import Candidate, examine, gather
+from orchestra.hosts.fleet.checks import CandidateHost, examine_hosts, gather_facts
 from orchestra.hosts.fleet.inventory.files import parse_hosts
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from orchestra.objects.findings.finding import Finding
@@ -26,15 +26,15 @@ async def examined(
 ) -> list[list[Finding]]:
     """Without what a host shows alone: its disk and its kernel are those of the real machine."""
     shells = [ssh.shell(host) for host in parse_hosts(machines.names)]
-    facts = await asyncio.gather(*map(gather, shells))
+    facts = await asyncio.gather(*map(gather_facts, shells))
     assert [each.address for each in facts] == [machines.address(name) for name in machines.names]
     hosts = [
-        Candidate(shell, own, own.hostname, own.address, ROLES, installed)
+        CandidateHost(shell, own, own.hostname, own.address, ROLES, installed)
         for shell, own in zip(shells, facts, strict=True)
     ]
     return [
         [each for each in found if each not in host_findings(own, MachinePurpose())]
-        for own, found in zip(facts, await examine(hosts), strict=True)
+        for own, found in zip(facts, await examine_hosts(hosts), strict=True)
     ]
 
 

@@ -16,9 +16,9 @@ from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.operation import Operation
-from orchestra.hosts.fleet.progress import Progress
-from orchestra.hosts.fleet.proxies import bring_haproxy
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.progress import FleetProgress
+from orchestra.hosts.fleet.proxies import ensure_haproxy
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from orchestra.hosts.local.own_haproxy import OwnHAProxy
 from tests.integration.fleet.debian_mirror import Mirror
@@ -48,7 +48,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
     out, cache = io.StringIO(), tmp_path / "cache"
     with Machines(tmp_path, 1) as machines:
         async with Ssh(str(machines.ssh_config)) as ssh:
-            fleet = Operation([Host("pi1", roles=frozenset(["agent"]))], ssh, Progress(out), 300)
+            fleet = FleetOperation([Host("pi1", roles=frozenset(["agent"]))], ssh, FleetProgress(out), 300)
             await fleet.survey()
             (remote,) = fleet.remotes
 
@@ -58,7 +58,7 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
             async def bring(archive=mirror.archive):
                 before = out.tell()
                 let_a_day_pass(cache)
-                await bring_haproxy(Bundles(cache=cache, say=fleet.say, debian=archive), remote)
+                await ensure_haproxy(Bundles(cache=cache, say=fleet.say, debian=archive), remote)
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())

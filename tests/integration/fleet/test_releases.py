@@ -8,7 +8,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
-from orchestra.hosts.fleet.checks import gather
+from orchestra.hosts.fleet.checks import gather_facts
 from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from tests.integration.fleet.machines import Machines
@@ -54,7 +54,7 @@ async def shell(machines):
 @pytest.fixture
 async def bundle_of(shell, cache, tmp_path):
     # The Python of the tests, whose libraries need no download.
-    facts = replace(await gather(shell), python=sys.executable, python_version=sys.version_info[:3])
+    facts = replace(await gather_facts(shell), python=sys.executable, python_version=sys.version_info[:3])
 
     def make(version, edit=""):
         wheel = wheel_of(tmp_path, version, {"orchestra/__init__.py": edit})

@@ -18,7 +18,7 @@ from orchestra.hosts.doctor.group import (
 )
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
-from orchestra.hosts.fleet.checks import obstacles
+from orchestra.hosts.fleet.checks import installation_findings
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings import cluster
 from orchestra.pb import core
@@ -148,4 +148,6 @@ def test_nodes_with_one_fault_share_a_finding() -> None:
 )
 def test_python_is_a_fault_only_where_none_can_be_brought(arch: str, version: tuple, faults: int) -> None:
     host = peer(1, user_arch=arch, python_version=version, libc="glibc", libc_version=(2, 31))
-    assert [each.remedy for each in obstacles(host)] == ["install Python 3.11 or newer on the host"] * faults
+    assert [each.remedy for each in installation_findings(host)] == [
+        "install Python 3.11 or newer on the host"
+    ] * faults

@@ -4,8 +4,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet import labels, plans
 from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.plans import Installed, Member
-from orchestra.hosts.fleet.recognizing import former_places, with_installed_settings
+from orchestra.hosts.fleet.plans import Installation, MasterInfo
+from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings
 from orchestra.pb import core
 
 ROLES = {"-": set(), "m": {"master"}, "a": {"agent"}, "b": {"master", "agent"}}
@@ -33,12 +33,12 @@ KNOWN = [
 
 
 def test_words_keep_the_settings_of_known_hosts_and_give_new_ones_what_all_share():
-    found = plans.merged(KNOWN, [Host("a"), Host("c")], are_words=True)
+    found = plans.merge_hosts(KNOWN, [Host("a"), Host("c")], from_arguments=True)
     assert found == [*KNOWN, Host("c", user="pi", agent={"v": 1})]
 
 
 def test_a_file_replaces_settings_and_drops_no_host():
-    found = plans.merged(KNOWN, [Host("a")], are_words=False)
+    found = plans.merge_hosts(KNOWN, [Host("a")], from_arguments=False)
     assert found == [Host("a", name="one", roles=frozenset({"master"})), KNOWN[1]]
 
 
@@ -54,20 +54,25 @@ def test_an_agents_configuration_has_no_restricted_labels():
 def test_a_fleet_sets_restricted_labels_and_removes_only_its_own():
     host = Host("a", agent={"labels": {ROLE: "", "disk": "ssd"}})
     assert labels.label_patch(host, core.Node(), prune=False) == {
-        "metadata": {"labels": {ROLE: ""}, "annotations": {labels.ANNOTATION: ROLE}}
+        "metadata": {"labels": {ROLE: ""}, "annotations": {labels.MANAGED_LABELS_ANNOTATION: ROLE}}
     }
-    node = core.Node(metadata={"labels": {ROLE: "", PROXY: "true"}, "annotations": {labels.ANNOTATION: ROLE}})
+    node = core.Node(
+        metadata={
+            "labels": {ROLE: "", PROXY: "true"},
+            "annotations": {labels.MANAGED_LABELS_ANNOTATION: ROLE},
+        }
+    )
     assert labels.label_patch(host, node, prune=True) is None
     assert labels.label_patch(Host("a"), node, prune=False) is None
     assert labels.label_patch(Host("a"), node, prune=True) == {
-        "metadata": {"labels": {ROLE: None}, "annotations": {labels.ANNOTATION: None}}
+        "metadata": {"labels": {ROLE: None}, "annotations": {labels.MANAGED_LABELS_ANNOTATION: None}}
     }
 
 
 def test_a_master_with_an_ipv6_address():
     settings = plans.settings_of("master", KNOWN[0], "fd00::1")
     assert (settings["listen"], settings["advertise"]) == ("[::]:7070", "[fd00::1]:7070")
-    assert Installed(settings={"master": settings}).address == "fd00::1"
+    assert Installation(settings={"master": settings}).address == "fd00::1"
 
 
 @pytest.mark.parametrize(
@@ -79,23 +84,27 @@ def test_a_master_with_an_ipv6_address():
     ],
 )
 def test_what_an_installed_host_cannot_become(role, changed, why):
-    installed = Installed(settings={role: plans.settings_of(role, KNOWN[0], "10.0.0.1") | changed})
+    installed = Installation(settings={role: plans.settings_of(role, KNOWN[0], "10.0.0.1") | changed})
     assert why in plans.why_unchangeable(KNOWN[0], installed)
 
 
 def test_masters_stop_last_and_never_two():
     members = {
-        "a": Member("started", "leader"),
-        "b": Member("started", "follower"),
-        "c": Member("unreachable", "follower"),
+        "a": MasterInfo("started", "leader"),
+        "b": MasterInfo("started", "follower"),
+        "c": MasterInfo("unreachable", "follower"),
     }
-    assert sorted("abn", key=lambda name: plans.turn_of(name, members)) == list("nba")
-    assert [plans.other_masters_away(name, members) for name in "abcn"] == [["c"], ["c"], [], []]
+    assert sorted("abn", key=lambda name: plans.restart_rank(name, members)) == list("nba")
+    assert [plans.masters_blocking_stop(name, members) for name in "abcn"] == [["c"], ["c"], [], []]
 
 
 def test_one_address_behind_two_jump_hosts_is_two_hosts():
     hosts = [Host("10.0.0.2", ssh_options=("-J", gate)) for gate in ("a", "b")]
-    assert plans.merged([], hosts, are_words=False) == plans.merged(hosts, hosts, are_words=False) == hosts
+    assert (
+        plans.merge_hosts([], hosts, from_arguments=False)
+        == plans.merge_hosts(hosts, hosts, from_arguments=False)
+        == hosts
+    )
 
 
 @pytest.mark.parametrize(
@@ -109,13 +118,13 @@ def test_one_address_behind_two_jump_hosts_is_two_hosts():
     ],
 )
 def test_a_host_is_known_by_what_is_installed_there(names, found, places):
-    assert former_places(names, found) == places
+    assert find_moved_hosts(names, found) == places
 
 
 def test_a_host_that_is_named_by_a_word_keeps_its_settings():
     host = Host("a", name="a", address="nas", master={"backup-to": "/b"}, agent={"data-dir": "/ssd"})
     settings = {role: plans.settings_of(role, host, "nas") for role in ("master", "agent")}
-    assert with_installed_settings(Host("a", name="a"), Installed(settings=settings)) == host
+    assert with_installed_settings(Host("a", name="a"), Installation(settings=settings)) == host
 
 
 @pytest.mark.parametrize(

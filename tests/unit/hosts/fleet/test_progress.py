@@ -1,6 +1,6 @@
 import io
 
-from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.progress import FleetProgress
 
 
 class Terminal(io.StringIO):
@@ -9,11 +9,11 @@ class Terminal(io.StringIO):
 
 
 def shown(out):
-    progress = Progress(out)
+    progress = FleetProgress(out)
     progress.begin(["a", "bb"])
-    progress.step("a", "copying")
-    progress.step("bb", "starting its agent")
-    progress.note("a", "one\x1b[2J\ntwo")
+    progress.show_step("a", "copying")
+    progress.show_step("bb", "starting its agent")
+    progress.show_note("a", "one\x1b[2J\ntwo")
     return out.getvalue()
 
 
